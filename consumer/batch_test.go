@@ -66,7 +66,7 @@ func TestHandleBatchSettlesEachMessageAndKeepsGroupsInOrder(t *testing.T) {
 	})
 }
 
-func TestHandleBatchRunsAtMostWorkersHandlers(t *testing.T) {
+func TestHandleBatchLimitsConcurrencyToWorkers(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 3
 		h.Handle = workertest.SlowHandler(5 * time.Second)
@@ -81,7 +81,7 @@ func TestHandleBatchRunsAtMostWorkersHandlers(t *testing.T) {
 	})
 }
 
-func TestHandleBatchDoesNotWaitForTheStore(t *testing.T) {
+func TestHandleBatchNacksPromptlyWhenStoreIsDown(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Store.FailAllCalls(errBroken)
 		h.Queue.Send(message("k", `{}`))
@@ -94,7 +94,7 @@ func TestHandleBatchDoesNotWaitForTheStore(t *testing.T) {
 	})
 }
 
-func TestHandleBatchRecordsOutcomesAfterItsContextEnds(t *testing.T) {
+func TestHandleBatchRecordsOutcomesAfterCancellation(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		stuck := make(chan struct{})
 		defer close(stuck)
@@ -119,7 +119,7 @@ func TestHandleBatchRecordsOutcomesAfterItsContextEnds(t *testing.T) {
 	})
 }
 
-func TestHandleBatchTouchesNothingIfAMessageIsNil(t *testing.T) {
+func TestHandleBatchRejectsNilMessageWithoutSideEffects(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.Send(message("k", `{}`))
 		msgs, _, _ := h.Queue.TakeVisible(1)
@@ -134,7 +134,7 @@ func TestHandleBatchTouchesNothingIfAMessageIsNil(t *testing.T) {
 
 // If the messages were not nacked with a delay, they would use up one receive per visibility timeout until someone
 // fixed the configuration.
-func TestHandleBatchNacksAfterAFailedCheckAndFailsOnlyIfAnOperatorMustAct(t *testing.T) {
+func TestHandleBatchNacksOnFailedCheckAndFailsOnlyIfMisconfigured(t *testing.T) {
 	t.Parallel()
 	for cause, wantErr := range map[error]error{dedupe.ErrMisconfigured: dedupe.ErrMisconfigured, errBroken: nil} {
 		inBubble(t, func(t *testing.T, h *harness) {
@@ -154,7 +154,7 @@ func TestHandleBatchNacksAfterAFailedCheckAndFailsOnlyIfAnOperatorMustAct(t *tes
 	}
 }
 
-func TestHandleBatchNamesAHandlerThatStillRuns(t *testing.T) {
+func TestHandleBatchReportsHandlerThatIsStillRunning(t *testing.T) {
 	t.Parallel()
 	for deaf, want := range map[bool]string{true: "a handler", false: ""} {
 		inBubble(t, func(t *testing.T, h *harness) {
@@ -183,7 +183,7 @@ func TestHandleBatchNamesAHandlerThatStillRuns(t *testing.T) {
 }
 
 // With a maxReceiveCount of 5, SQS would dead-letter the message instead of delivering it a sixth time.
-func TestHandleBatchOutlastsAnHourWithoutTheStoreInFiveDeliveries(t *testing.T) {
+func TestHandleBatchSurvivesHourLongStoreOutageInFiveDeliveries(t *testing.T) {
 	t.Parallel()
 	for name, breakStore := range map[string]func(*workertest.Store){
 		"calls fail":            func(s *workertest.Store) { s.FailAllCalls(errBroken) },
@@ -213,7 +213,7 @@ func TestHandleBatchOutlastsAnHourWithoutTheStoreInFiveDeliveries(t *testing.T) 
 
 // Once ctx is done, messages can only be requeued without a delay. Leaving them untouched keeps them hidden for longer,
 // until their visibility timeout expires.
-func TestHandleBatchTouchesNothingIfItsContextEndsDuringTheCheck(t *testing.T) {
+func TestHandleBatchReturnsErrorIfCanceledDuringStartupCheck(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Store.CheckErr = context.Canceled
@@ -227,7 +227,7 @@ func TestHandleBatchTouchesNothingIfItsContextEndsDuringTheCheck(t *testing.T) {
 	})
 }
 
-func TestHandleBatchTellsAHangingStoreFromAShortDeadline(t *testing.T) {
+func TestHandleBatchDistinguishesHungStoreFromShortDeadline(t *testing.T) {
 	t.Parallel()
 	for deadline, hangs := range map[time.Duration]bool{5 * time.Millisecond: false, 5 * time.Second: true} {
 		inBubble(t, func(t *testing.T, h *harness) {
@@ -247,7 +247,7 @@ func TestHandleBatchTellsAHangingStoreFromAShortDeadline(t *testing.T) {
 
 // Interrupting a handler at the deadline leaves its outcome unknown, so HandleBatch reserves more time for running
 // handlers than a shutdown does.
-func TestBatchStartsNothingInItsLastTwentyFiveSeconds(t *testing.T) {
+func TestHandleBatchStopsStartingHandlers25SecondsBeforeDeadline(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
 		ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)

@@ -18,15 +18,15 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// endless is a source that generates up to limit messages, as fast as they are received.
-type endless struct {
+// benchSource is a source that generates up to limit messages, as fast as they are received.
+type benchSource struct {
 	n, limit int
 	acked    chan struct{}
 	store    *memstore.Store
 }
 
 // Receive implements [queue.Source].
-func (e *endless) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+func (e *benchSource) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	if e.n == e.limit {
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -45,7 +45,7 @@ func (e *endless) Receive(ctx context.Context, limit int) ([]*queue.Message, err
 
 // Settle implements [queue.Source]. It deletes the message's record, because with a heap full of records the benchmark
 // would mostly measure garbage collection.
-func (e *endless) Settle(_ context.Context, m *queue.Message, d queue.Settlement) (bool, error) {
+func (e *benchSource) Settle(_ context.Context, m *queue.Message, d queue.Settlement) (bool, error) {
 	if d.Disposition != queue.Acked {
 		return false, errors.New("this benchmark expects every message to be acked")
 	}
@@ -55,17 +55,17 @@ func (e *endless) Settle(_ context.Context, m *queue.Message, d queue.Settlement
 }
 
 // Describe implements [queue.Source].
-func (*endless) Describe() queue.Capabilities { return queue.Capabilities{} }
+func (*benchSource) Describe() queue.Capabilities { return queue.Capabilities{} }
 
-func (*endless) Extend(context.Context, *queue.Message) error { return nil }
+func (*benchSource) Extend(context.Context, *queue.Message) error { return nil }
 
 // Close implements [queue.Source].
-func (e *endless) Close(context.Context) error { return nil }
+func (e *benchSource) Close(context.Context) error { return nil }
 
 // This baseline uses the same source, store, decoding and acks without claimonce. Subtract it from BenchmarkMessage.
 func BenchmarkByHand(b *testing.B) {
 	store := memstore.New()
-	src := &endless{limit: b.N, acked: make(chan struct{}, 100), store: store}
+	src := &benchSource{limit: b.N, acked: make(chan struct{}, 100), store: store}
 	b.ReportAllocs()
 	b.ResetTimer()
 	go func() {
@@ -85,7 +85,7 @@ func BenchmarkByHand(b *testing.B) {
 	}
 }
 
-func byHand(ctx context.Context, src *endless, records store.Store, m *queue.Message) error {
+func byHand(ctx context.Context, src *benchSource, records store.Store, m *queue.Message) error {
 	rec := store.Record{
 		Key:   dedupe.Key{Operation: "pay", ID: string(m.Attributes[0].Value)},
 		State: store.StateInProgress, Revision: rand.Text(),
@@ -109,7 +109,7 @@ func byHand(ctx context.Context, src *endless, records store.Store, m *queue.Mes
 // BenchmarkMessage measures the consumer's overhead per message, using an in-memory source and store.
 func BenchmarkMessage(b *testing.B) {
 	store := memstore.New()
-	src := &endless{limit: b.N, acked: make(chan struct{}, 100), store: store}
+	src := &benchSource{limit: b.N, acked: make(chan struct{}, 100), store: store}
 	w, err := workertest.NewConsumer("pay", src, store,
 		consumer.JSON(func(context.Context, *dedupe.Operation, order) (string, error) { return "ok", nil }),
 		// With Lookup, the worker would warn for every message that the handler ran no steps.
@@ -138,7 +138,7 @@ func BenchmarkInFlight(b *testing.B) {
 	const messages = 10_000
 	for range b.N {
 		store := memstore.New()
-		src := &endless{limit: messages, acked: make(chan struct{}, messages), store: store}
+		src := &benchSource{limit: messages, acked: make(chan struct{}, messages), store: store}
 		running, release := make(chan struct{}), make(chan struct{})
 		w, err := workertest.NewConsumer("pay", src, store,
 			consumer.JSON(func(context.Context, *dedupe.Operation, order) (string, error) {

@@ -23,7 +23,7 @@ func (s settlementSpy) Settle(ctx context.Context, m *queue.Message, d queue.Set
 	return s.Source.Settle(ctx, m, d)
 }
 
-func TestRepeatedCrashIsNackedWithTheBackoffOfItsAttempt(t *testing.T) {
+func TestRepeatedCrashIsNackedWithAttemptBasedBackoff(t *testing.T) {
 	t.Parallel()
 	for name, lookup := range map[string]bool{"rerun": false, "lookup": true} {
 		t.Run(name, func(t *testing.T) {

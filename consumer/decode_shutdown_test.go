@@ -76,7 +76,7 @@ func awaitCancellation(ctx context.Context) {
 	_ = workertest.SleepContext(ctx, wait)
 }
 
-func TestFunctionInterruptedByShutdownReturnsItsMessage(t *testing.T) {
+func TestCallbackInterruptedByShutdownNacksMessage(t *testing.T) {
 	t.Parallel()
 	forEachInterruptedFunction(t, func(t *testing.T, h *harness) {
 		w := h.StartWorker()
@@ -88,7 +88,7 @@ func TestFunctionInterruptedByShutdownReturnsItsMessage(t *testing.T) {
 	})
 }
 
-func TestFunctionInterruptedByBatchDeadlineReturnsItsMessage(t *testing.T) {
+func TestCallbackInterruptedByBatchDeadlineNacksMessage(t *testing.T) {
 	t.Parallel()
 	forEachInterruptedFunction(t, func(t *testing.T, h *harness) {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
@@ -97,7 +97,7 @@ func TestFunctionInterruptedByBatchDeadlineReturnsItsMessage(t *testing.T) {
 	})
 }
 
-func TestFunctionInterruptedAfterRevocationAbandonsItsMessage(t *testing.T) {
+func TestCallbackInterruptedAfterRevocationAbandonsMessage(t *testing.T) {
 	t.Parallel()
 	forEachInterruptedFunction(t, func(t *testing.T, h *harness) {
 		revoked := make(chan struct{})
@@ -112,7 +112,7 @@ func TestFunctionInterruptedAfterRevocationAbandonsItsMessage(t *testing.T) {
 
 // On its last delivery, an interrupted message has to be dead-lettered because the queue will not redeliver it. Nothing
 // is wrong with the message, so the dead-letter reason must be one that allows an ordinary redrive.
-func TestFunctionInterruptedOnLastDeliveryDoesNotMakeItsMessageInvalid(t *testing.T) {
+func TestCallbackInterruptedOnLastDeliveryDoesNotMarkMessageInvalid(t *testing.T) {
 	t.Parallel()
 	forEachInterruptedFunction(t, func(_ *testing.T, h *harness) {
 		h.Queue.Shared, h.Queue.MaxReceives = true, 1

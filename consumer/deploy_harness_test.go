@@ -23,18 +23,18 @@ import (
 
 const oneDay = 24 * time.Hour
 
-// A site holds the queue, store and provider that are shared by successive versions of a worker.
-type site struct {
+// A deployEnv holds the queue, store and provider that are shared by successive versions of a worker.
+type deployEnv struct {
 	t       *testing.T
 	queue   *memqueue.Queue
 	records *memstore.Store
 	bank    *fakeBank
 }
 
-func atSite(t *testing.T, test func(t *testing.T, s *site)) {
+func withDeployEnv(t *testing.T, test func(t *testing.T, s *deployEnv)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		test(t, &site{t: t, queue: memqueue.New(memqueue.Config{}), records: memstore.New(), bank: &fakeBank{}})
+		test(t, &deployEnv{t: t, queue: memqueue.New(memqueue.Config{}), records: memstore.New(), bank: &fakeBank{}})
 	})
 }
 
@@ -55,10 +55,10 @@ func sendTo(q *memqueue.Queue, key, body string, pairs ...string) {
 	q.Send(m)
 }
 
-func (s *site) send(pairs ...string) { sendTo(s.queue, refundKey.ID, `{}`, pairs...) }
+func (s *deployEnv) send(pairs ...string) { sendTo(s.queue, refundKey.ID, `{}`, pairs...) }
 
 // start runs a worker until stop is called. It supplies test defaults for the fields that cfg leaves unset.
-func (s *site) start(cfg consumer.Config) (c *consumer.Consumer, stop func()) {
+func (s *deployEnv) start(cfg consumer.Config) (c *consumer.Consumer, stop func()) {
 	s.t.Helper()
 	cfg.Operation, cfg.Logger = refundKey.Operation, cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.Reconciler.ScanInterval = reconcile.NeverScan
@@ -82,7 +82,7 @@ func (s *site) start(cfg consumer.Config) (c *consumer.Consumer, stop func()) {
 	}
 }
 
-func (s *site) runFor(d time.Duration, cfg consumer.Config) {
+func (s *deployEnv) runFor(d time.Duration, cfg consumer.Config) {
 	s.t.Helper()
 	_, stop := s.start(cfg)
 	time.Sleep(d)
@@ -91,9 +91,9 @@ func (s *site) runFor(d time.Duration, cfg consumer.Config) {
 
 // crash simulates a worker crash. It runs a worker that permanently loses write access to the store right after its
 // first request for step takes effect.
-func (s *site) crash(step string, cfg consumer.Config) {
+func (s *deployEnv) crash(step string, cfg consumer.Config) {
 	s.t.Helper()
-	link := &severable{Store: s.records}
+	link := &severableStore{Store: s.records}
 	s.bank.after = func(name string) error {
 		if name != step {
 			return nil
@@ -106,7 +106,7 @@ func (s *site) crash(step string, cfg consumer.Config) {
 	s.bank.after = nil
 }
 
-func (s *site) record() store.Record {
+func (s *deployEnv) record() store.Record {
 	s.t.Helper()
 	rec, err := s.records.Load(s.t.Context(), refundKey)
 	if err != nil {
@@ -117,7 +117,7 @@ func (s *site) record() store.Record {
 
 // want checks the effects performed by the bank and the final state of the record. Pass "listed" as end to expect a
 // record that needs attention, whatever its state.
-func (s *site) want(effects, end string) {
+func (s *deployEnv) want(effects, end string) {
 	s.t.Helper()
 	rec := s.record()
 	got := rec.State.String()
@@ -129,21 +129,21 @@ func (s *site) want(effects, end string) {
 	}
 }
 
-// severable simulates one process's connection to the store. After cut is called, all writes fail.
-type severable struct {
+// severableStore simulates one process's connection to the store. After cut is called, all writes fail.
+type severableStore struct {
 	*memstore.Store
 
 	mu   sync.Mutex
 	down bool
 }
 
-func (s *severable) cut() {
+func (s *severableStore) cut() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.down = true
 }
 
-func (s *severable) CompareAndSwap(
+func (s *severableStore) CompareAndSwap(
 	ctx context.Context, k store.Key, e store.Precondition, next store.Record,
 ) (store.Record, error) {
 	s.mu.Lock()
@@ -208,8 +208,8 @@ func (b *fakeBank) effects() string {
 	return strings.Join(b.done, " ")
 }
 
-// failing returns a fakeBank hook that fails every request for the given effect with err.
-func failing(effect string, err error) func(string) error {
+// failEffect returns a fakeBank hook that fails every request for the given effect with err.
+func failEffect(effect string, err error) func(string) error {
 	return func(name string) error {
 		if name != effect {
 			return nil
@@ -220,16 +220,16 @@ func failing(effect string, err error) func(string) error {
 
 var errBankBusy = dedupe.NotCommitted(errors.New("409"))
 
-// callOf returns a Call handler that issues a refund through request.
-func callOf(request bankRequest) consumer.Handler {
+// refundCall returns a Call handler that issues a refund through request.
+func refundCall(request bankRequest) consumer.Handler {
 	return consumer.Call(func(_ context.Context, key string, _ payment) (string, error) {
 		return request("refund", key)
 	})
 }
 
-// stepsOf returns a handler that runs the given steps in order. Each step performs the effect of the same name, unless
+// stepsHandler returns a handler that runs the given steps in order. Each step performs the effect of the same name, unless
 // it is written as name=effect: "pay=refund" is a step named pay that issues a refund.
-func stepsOf(request bankRequest, steps ...string) consumer.Handler {
+func stepsHandler(request bankRequest, steps ...string) consumer.Handler {
 	return consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ payment) (id string, err error) {
 		for _, step := range steps {
 			name, effect, _ := strings.Cut(step, "=")
@@ -244,16 +244,16 @@ func stepsOf(request bankRequest, steps ...string) consumer.Handler {
 	})
 }
 
-// jobOf returns a Job handler that issues a refund without a downstream key.
-func jobOf(b *fakeBank) consumer.Handler {
+// refundJob returns a Job handler that issues a refund without a downstream key.
+func refundJob(b *fakeBank) consumer.Handler {
 	return consumer.Job(func(context.Context, payment) error {
 		_, err := b.withReference("refund", "")
 		return err
 	})
 }
 
-// steplessOf returns a JSON handler that issues a refund directly instead of inside dedupe.Step.
-func steplessOf(b *fakeBank) consumer.Handler {
+// steplessHandler returns a JSON handler that issues a refund directly instead of inside dedupe.Step.
+func steplessHandler(b *fakeBank) consumer.Handler {
 	return consumer.JSON(func(context.Context, *dedupe.Operation, payment) (string, error) {
 		return b.withReference("refund", "")
 	})

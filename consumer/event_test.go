@@ -19,7 +19,7 @@ import (
 )
 
 // Events distinguish between first runs, replays and rejected messages.
-func TestEventsTellOutcomesApart(t *testing.T) {
+func TestEventsDistinguishOutcomes(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Recovery, h.Config.UnknownTimeout = dedupetest.RecoveryWithoutLookups(), time.Minute
 		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -66,9 +66,9 @@ func TestEventsTellOutcomesApart(t *testing.T) {
 }
 
 // If dead-lettering an invalid message fails, the message is counted as nacked but still counts as invalid.
-func TestCountsOfWhatCouldNotBeDeadLettered(t *testing.T) {
+func TestFailedDeadLetteringIsCountedAsNack(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		log := &page{}
+		log := &logBuffer{}
 		h.Config.Logger = slog.New(slog.NewTextHandler(log, nil))
 		h.Queue.Faults.DeadLetter = func(*queue.Message) error { return queue.ErrNoDeadLetterQueue }
 		h.Queue.Send(queue.Message{ID: "m", Body: []byte(`{"amount":1}`)})
@@ -87,7 +87,7 @@ func TestCountsOfWhatCouldNotBeDeadLettered(t *testing.T) {
 
 // A body that can be decoded but not fingerprinted is rejected as malformed. If the message is also too old, it is
 // counted only once, as too old.
-func TestCountsOfBodiesWithoutDigest(t *testing.T) {
+func TestBodyThatCannotBeFingerprintedIsCountedAsInvalidOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		const text = `{"amount":1,"amount":2}`
 		old := message("old", text)
@@ -105,7 +105,7 @@ func TestCountsOfBodiesWithoutDigest(t *testing.T) {
 
 // When the first message of a group fails or is slow, the messages behind it are nacked without being claimed, so their
 // events have no outcome.
-func TestCountsOfWhatGoesBackBehindAHead(t *testing.T) {
+func TestMessagesRequeuedBehindGroupHeadHaveNoOutcome(t *testing.T) {
 	for name, head := range map[string]func(context.Context, int) error{
 		"fails once": func(_ context.Context, run int) error {
 			if run == 1 {

@@ -60,11 +60,11 @@ func (twirpError) Meta(string) string { return "" }
 
 const brokenText = "rpc error: code = Unavailable desc = EOF"
 
-var errOfAnotherOperation = &engine.Error{Op: "do", Err: errors.New(brokenText)}
+var errOtherOperation = &engine.Error{Op: "do", Err: errors.New(brokenText)}
 
-// callsUntilTheEnd processes a message whose first provider call fails, then checks the final status and the number of
+// wantStatusAndCalls processes a message whose first provider call fails, then checks the final status and the number of
 // calls. It tests the call both as a job and as a step.
-func callsUntilTheEnd(t *testing.T, fail func(context.Context) error, want consumertest.Status, wantCalls int) {
+func wantStatusAndCalls(t *testing.T, fail func(context.Context) error, want consumertest.Status, wantCalls int) {
 	t.Helper()
 	calls := 0
 	call := func(ctx context.Context, _ struct{}) error {
@@ -88,7 +88,7 @@ func callsUntilTheEnd(t *testing.T, fail func(context.Context) error, want consu
 	}
 }
 
-func TestGRPCStatusOfABrokenConnectionProvesNothingWhateverWrapsIt(t *testing.T) {
+func TestBrokenGRPCConnectionIsUnknownRegardlessOfWrapping(t *testing.T) {
 	t.Parallel()
 	broken, other := statusError{code: "Unavailable"}, errors.New("other")
 	for name, err := range map[string]error{
@@ -101,7 +101,7 @@ func TestGRPCStatusOfABrokenConnectionProvesNothingWhateverWrapsIt(t *testing.T)
 		"%v":                      dedupe.NotCommitted(errors.New("bank: rpc error: code = Unavailable desc = EOF")),
 		"text after a sentinel":   dedupe.Unavailable(fmt.Errorf("%w: %s", other, brokenText)),
 		"second status in text":   dedupe.Permanent(errors.New("rpc error: code = NotFound desc = no; " + brokenText)),
-		"text after exempt error": dedupe.NotCommitted(fmt.Errorf("%w; %s", errOfAnotherOperation, brokenText)),
+		"text after exempt error": dedupe.NotCommitted(fmt.Errorf("%w; %s", errOtherOperation, brokenText)),
 		"Connect":                 dedupe.Unavailable(fmt.Errorf("bank: %w", connectError{"unavailable", true})),
 		"Connect client error":    dedupe.Permanent(&connectError{"invalid_argument", false}),
 		"Connect, unknown origin": dedupe.Permanent(renamedError{codedError{"invalid_argument"}}),
@@ -113,12 +113,12 @@ func TestGRPCStatusOfABrokenConnectionProvesNothingWhateverWrapsIt(t *testing.T)
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			callsUntilTheEnd(t, func(context.Context) error { return err }, consumertest.Unknown, 1)
+			wantStatusAndCalls(t, func(context.Context) error { return err }, consumertest.Unknown, 1)
 		})
 	}
 	t.Run("provider.Error", func(t *testing.T) {
 		t.Parallel()
-		callsUntilTheEnd(t, func(ctx context.Context) error {
+		wantStatusAndCalls(t, func(ctx context.Context) error {
 			if trace := httptrace.ContextClientTrace(ctx); trace != nil {
 				trace.GetConn("login.test:443") // An unsent HTTP request does not prove the gRPC call was unsent.
 			}
@@ -127,7 +127,7 @@ func TestGRPCStatusOfABrokenConnectionProvesNothingWhateverWrapsIt(t *testing.T)
 	})
 }
 
-func TestOnlyAGRPCCodeThatAServerChoosesCanBeMarked(t *testing.T) {
+func TestNotCommittedAppliesOnlyToServerGeneratedGRPCCodes(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		codes string
@@ -143,13 +143,13 @@ func TestOnlyAGRPCCodeThatAServerChoosesCanBeMarked(t *testing.T) {
 			t.Run(code, func(t *testing.T) {
 				t.Parallel()
 				err := dedupe.NotCommitted(statusError{code, "rpc error: code = " + code + " desc = no"})
-				callsUntilTheEnd(t, func(context.Context) error { return err }, c.want, c.calls)
+				wantStatusAndCalls(t, func(context.Context) error { return err }, c.want, c.calls)
 			})
 		}
 	}
 }
 
-func TestMarkCountsAroundErrorsThatOnlyResembleAnOpenStatus(t *testing.T) {
+func TestNotCommittedAppliesToErrorsThatOnlyLookAmbiguous(t *testing.T) {
 	t.Parallel()
 	for name, err := range map[string]error{
 		"application error code":    codedError{"unavailable"},
@@ -157,21 +157,21 @@ func TestMarkCountsAroundErrorsThatOnlyResembleAnOpenStatus(t *testing.T) {
 		"Connect rejection":         &connectError{"failed_precondition", true},
 		"Twirp rejection":           twirpError{codedError{"invalid_argument"}},
 		"Twirp rejection as text":   errors.New("twirp error bad_route: no such method"),
-		"another operation's error": fmt.Errorf("a: %w", fmt.Errorf("b: %w", errOfAnotherOperation)),
+		"another operation's error": fmt.Errorf("a: %w", fmt.Errorf("b: %w", errOtherOperation)),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			fail := func(context.Context) error { return dedupe.NotCommitted(err) }
-			callsUntilTheEnd(t, fail, consumertest.Completed, 2)
+			wantStatusAndCalls(t, fail, consumertest.Completed, 2)
 		})
 	}
 }
 
-func TestWrappedDeclineStaysOneAlthoughItsTextQuotesAnOpenStatus(t *testing.T) {
+func TestWrappedDeclineStaysPermanentDespiteAmbiguousStatusText(t *testing.T) {
 	t.Parallel()
 	handler := consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ struct{}) (string, error) {
 		_, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
-			return "", dedupe.Permanent(errOfAnotherOperation)
+			return "", dedupe.Permanent(errOtherOperation)
 		})
 		return "", fmt.Errorf("pay: %w", err)
 	})
@@ -181,16 +181,16 @@ func TestWrappedDeclineStaysOneAlthoughItsTextQuotesAnOpenStatus(t *testing.T) {
 	}
 }
 
-// cutRequest simulates a request that is canceled after it reaches the provider. Like net/http, it returns an error
+// canceledRequest simulates a request that is canceled after it reaches the provider. Like net/http, it returns an error
 // that wraps the context's cause.
-func cutRequest(ctx context.Context) error {
+func canceledRequest(ctx context.Context) error {
 	<-ctx.Done()
 	return &url.Error{Op: "Post", URL: "https://bank.example", Err: context.Cause(ctx)}
 }
 
-// cuttingShort runs test once for each way that a worker can cancel a handler's context. The test calls work to run a
+// forEachCancellation runs test once for each way that a worker can cancel a handler's context. The test calls work to run a
 // worker and trigger the cancellation.
-func cuttingShort(t *testing.T, test func(t *testing.T, h *harness, work func())) {
+func forEachCancellation(t *testing.T, test func(t *testing.T, h *harness, work func())) {
 	t.Helper()
 	for name, work := range map[string]func(*harness){
 		"shutdown": func(h *harness) { h.RunWorkerFor(time.Second) },
@@ -214,25 +214,25 @@ func cuttingShort(t *testing.T, test func(t *testing.T, h *harness, work func())
 	}
 }
 
-func TestRequestThatTheWorkerCutsShortStaysInDoubt(t *testing.T) {
+func TestRequestCanceledByWorkerHasUnknownOutcome(t *testing.T) {
 	for name, mark := range map[string]func(error) error{
 		"Unavailable":             dedupe.Unavailable,
 		"joined with a rejection": func(err error) error { return errors.Join(errLocked, err) },
 		"joined with a decline":   func(err error) error { return errors.Join(dedupe.Permanent(errBroken), err) },
 	} {
 		t.Run(name+", in a Job", func(t *testing.T) {
-			cuttingShort(t, func(_ *testing.T, h *harness, work func()) {
+			forEachCancellation(t, func(_ *testing.T, h *harness, work func()) {
 				h.Config.Recovery = dedupe.AtMostOnce()
-				h.SetJobHandler(func(ctx context.Context, _ order) error { return mark(cutRequest(ctx)) })
+				h.SetJobHandler(func(ctx context.Context, _ order) error { return mark(canceledRequest(ctx)) })
 				work()
 				h.WantState("k", store.StateUnknown)
 			})
 		})
 		t.Run(name+", in a Call that gives up", func(t *testing.T) {
-			cuttingShort(t, func(t *testing.T, h *harness, work func()) {
+			forEachCancellation(t, func(t *testing.T, h *harness, work func()) {
 				h.Config.Recovery = dedupe.SameKey(24 * time.Hour)
 				h.SetCallHandler(func(ctx context.Context, _ string, _ order) (string, error) {
-					return "", dedupe.GiveUp(mark(cutRequest(ctx)), nil)
+					return "", dedupe.GiveUp(mark(canceledRequest(ctx)), nil)
 				})
 				work()
 				if rec := h.Store.PeekRecord(keyOf("k")); !rec.MayHaveUnrecordedEffect() {
@@ -243,8 +243,8 @@ func TestRequestThatTheWorkerCutsShortStaysInDoubt(t *testing.T) {
 	}
 }
 
-func TestHandlerCanVouchThatItStoppedBeforeItsRequest(t *testing.T) {
-	cuttingShort(t, func(t *testing.T, h *harness, work func()) {
+func TestHandlerCanMarkCancellationAsNotCommitted(t *testing.T) {
+	forEachCancellation(t, func(t *testing.T, h *harness, work func()) {
 		h.Config.Recovery = dedupe.AtMostOnce()
 		h.SetJobHandler(func(ctx context.Context, _ order) error {
 			<-ctx.Done()

@@ -9,8 +9,8 @@ import (
 )
 
 type (
-	order = workertest.OrderPayload
-	page  = basetest.SyncBuffer
+	order     = workertest.OrderPayload
+	logBuffer = basetest.SyncBuffer
 )
 
 const (

@@ -35,7 +35,7 @@ func probe(t *testing.T, path string, consumers ...*consumer.Consumer) string {
 	return fmt.Sprint(response.Code, " ", strings.TrimSpace(response.Body.String()))
 }
 
-func TestProbesNameTheStateButNoError(t *testing.T) {
+func TestProbesReportStateWithoutErrorText(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		c := h.NewConsumer()
 		want := func(live, ready string) {
@@ -104,23 +104,23 @@ func TestProbesNeedAConsumer(t *testing.T) {
 	}
 }
 
-// A workOfK is the function that the handler runs for the message with key "k".
-type workOfK func(context.Context, *dedupe.Operation) error
+// A hangingWork is the function that the handler runs for the message with key "k".
+type hangingWork func(context.Context, *dedupe.Operation) error
 
-// deafCalls returns a setup function for each kind of application callback. Each one makes its callback ignore the
+// hangingCallbacks returns a setup function for each kind of application callback. Each one makes its callback ignore the
 // context and block until release is closed.
-func deafCalls(release <-chan struct{}) map[string]func(*harness) workOfK {
-	return map[string]func(*harness) workOfK{
-		"handler": func(h *harness) workOfK {
+func hangingCallbacks(release <-chan struct{}) map[string]func(*harness) hangingWork {
+	return map[string]func(*harness) hangingWork{
+		"handler": func(h *harness) hangingWork {
 			h.Config.Timeout = time.Minute
 			return func(context.Context, *dedupe.Operation) error { <-release; return nil }
 		},
-		"notice": func(*harness) workOfK {
+		"notice": func(*harness) hangingWork {
 			return func(context.Context, *dedupe.Operation) error {
 				return dedupe.GiveUp(dedupe.Permanent(errBroken), func(context.Context) error { <-release; return nil })
 			}
 		},
-		"sender": func(h *harness) workOfK {
+		"sender": func(h *harness) hangingWork {
 			h.Config.Dedupe.Sender = outbox.SendFunc(func(context.Context, store.OutboxBatch) error {
 				<-release
 				return nil
@@ -129,7 +129,7 @@ func deafCalls(release <-chan struct{}) map[string]func(*harness) workOfK {
 				return outbox.Send(ctx, op, dedupe.OutboxMessage{To: "mails", Body: []byte("paid")})
 			}
 		},
-		"lookup function": func(h *harness) workOfK {
+		"lookup function": func(h *harness) hangingWork {
 			h.UseLookup(func(context.Context, reconcile.Query) (string, bool, error) {
 				<-release
 				return "id", true, nil
@@ -145,12 +145,12 @@ func deafCalls(release <-chan struct{}) map[string]func(*harness) workOfK {
 }
 
 // Other messages are still being processed, so only the liveness check can reveal that this one is stuck forever.
-func TestOneCallThatHangsForHalfAnHourEndsLiveness(t *testing.T) {
-	for name := range deafCalls(nil) {
+func TestCallbackHungForHalfAnHourFailsLiveness(t *testing.T) {
+	for name := range hangingCallbacks(nil) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *harness) {
 				release := make(chan struct{})
-				ofK := deafCalls(release)[name](r)
+				ofK := hangingCallbacks(release)[name](r)
 				r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 					if op.Key().ID != "k" {
 						return "id", nil
@@ -184,23 +184,23 @@ func TestOneCallThatHangsForHalfAnHourEndsLiveness(t *testing.T) {
 	}
 }
 
-// checkedBy wraps a source and replaces its Check function.
-type checkedBy struct {
+// sourceWithCheck wraps a source and replaces its Check function.
+type sourceWithCheck struct {
 	queue.Source
 
 	check func(context.Context) error
 }
 
-func (b checkedBy) Describe() queue.Capabilities {
+func (b sourceWithCheck) Describe() queue.Capabilities {
 	caps := b.Source.Describe()
 	caps.Check = b.check
 	return caps
 }
 
-func TestCheckThatGetsNoResponseIsTriedAgain(t *testing.T) {
+func TestSourceCheckIsRetriedAfterTimeout(t *testing.T) {
 	inBubble(t, func(_ *testing.T, h *harness) {
 		began := time.Now()
-		h.Source = checkedBy{h.Queue, func(ctx context.Context) error {
+		h.Source = sourceWithCheck{h.Queue, func(ctx context.Context) error {
 			if time.Since(began) == 0 {
 				<-ctx.Done()
 			}
@@ -212,27 +212,27 @@ func TestCheckThatGetsNoResponseIsTriedAgain(t *testing.T) {
 	})
 }
 
-// deafStore fails every call. Its reads first block until release is closed, ignoring their context.
-type deafStore struct{ release chan struct{} }
+// hangingStore fails every call. Its reads first block until release is closed, ignoring their context.
+type hangingStore struct{ release chan struct{} }
 
-func (deafStore) Describe() store.Capabilities { return store.Capabilities{} }
+func (hangingStore) Describe() store.Capabilities { return store.Capabilities{} }
 
-func (s deafStore) Load(context.Context, store.Key) (store.Record, error) {
+func (s hangingStore) Load(context.Context, store.Key) (store.Record, error) {
 	<-s.release
 	return store.Record{}, errBroken
 }
 
-func (deafStore) CompareAndSwap(context.Context, store.Key, store.Precondition, store.Record) (store.Record, error) {
+func (hangingStore) CompareAndSwap(context.Context, store.Key, store.Precondition, store.Record) (store.Record, error) {
 	return store.Record{}, errBroken
 }
 
-func TestCheckOrPingThatIgnoresItsContextEndsLiveness(t *testing.T) {
+func TestCheckOrPingThatIgnoresContextFailsLiveness(t *testing.T) {
 	for name, set := range map[string]func(*harness, chan struct{}){
 		"check": func(r *harness, release chan struct{}) {
-			r.Source = checkedBy{r.Queue, func(context.Context) error { <-release; return nil }}
+			r.Source = sourceWithCheck{r.Queue, func(context.Context) error { <-release; return nil }}
 		},
 		"ping": func(r *harness, release chan struct{}) {
-			r.Open = func() (queue.Source, store.Store) { return r.Queue, deafStore{release} }
+			r.Open = func() (queue.Source, store.Store) { return r.Queue, hangingStore{release} }
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -257,7 +257,7 @@ func TestCheckOrPingThatIgnoresItsContextEndsLiveness(t *testing.T) {
 }
 
 // A corrupt record is not a store outage, even if no other message proves that the store works.
-func TestCorruptRecordIsNoOutage(t *testing.T) {
+func TestCorruptRecordIsNotAStoreOutage(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		r.Store.SetHooks(func(_, id string, _ store.Record) error {
 			if strings.HasPrefix(id, "bad") {
@@ -282,7 +282,7 @@ func TestCorruptRecordIsNoOutage(t *testing.T) {
 
 // If another program corrupts a record while its handler is running, the outcome can never be written. The worker must
 // free the handler's slot instead of retrying the write forever.
-func TestRecordCorruptWhileItsHandlerRuns(t *testing.T) {
+func TestRecordCorruptedDuringRunFreesHandlerSlot(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 1
 		corrupt := false
@@ -325,13 +325,13 @@ func TestUnusableRecordIsReported(t *testing.T) {
 		"newer schema":           failWith(store.ErrNewerSchema),
 		"error for one key only": failWith(errPlain),
 		"fingerprint settings changed": func(h *harness) {
-			h.Store.Put(h.abandoned("k", store.Rerun, 1))
+			h.Store.Put(h.abandonedRecord("k", store.Rerun, 1))
 			h.Config.Dedupe.Fingerprint.Version = "2"
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
-				var log page
+				var log logBuffer
 				h.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 				spoil(h)
 				h.Queue.Send(message("k", `{"amount":1}`))
@@ -360,7 +360,7 @@ func TestUnusableRecordIsReported(t *testing.T) {
 
 // Some providers decline an individual order with a 403, which looks like an outage. The operation must still reach an
 // operator, even though SameKey performs no lookups.
-func TestOperationThatIsAlwaysUnavailableReachesAnOperatorWhoCanFreeItsGroup(t *testing.T) {
+func TestOperatorCanTerminateUnavailableOperationToUnblockGroup(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

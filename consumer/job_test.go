@@ -21,7 +21,7 @@ func (h *harness) failingJob(err error) {
 	h.SetJobHandler(func(context.Context, order) error { return err })
 }
 
-func TestFailedJobIsADeadLetterThatARedriveRunsAgain(t *testing.T) {
+func TestFailedJobIsDeadLetteredAndRunsAgainAfterRedrive(t *testing.T) {
 	t.Parallel()
 	for reason, failure := range map[string]error{
 		deadletter.Permanent: dedupe.Permanent(errBroken), deadletter.Exhausted: errPlain,
@@ -41,7 +41,7 @@ func TestFailedJobIsADeadLetterThatARedriveRunsAgain(t *testing.T) {
 	}
 }
 
-func TestJobTakesTheAttributeTenantAsItsTenant(t *testing.T) {
+func TestJobUsesTenantAttributeByDefault(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(_ *testing.T, h *harness) {
 		h.failingJob(nil)
@@ -57,7 +57,7 @@ func TestJobTakesTheAttributeTenantAsItsTenant(t *testing.T) {
 	})
 }
 
-func TestOnlyAWorkerOfRepeatableJobsStartsWithoutTheIndex(t *testing.T) {
+func TestIndexIsOptionalOnlyIfAllRoutesAreAtLeastOnceJobs(t *testing.T) {
 	t.Parallel()
 	nothing := consumer.Job(func(context.Context, order) error { return nil })
 	mail := consumer.Route{Operation: "mail", Handler: nothing, Recovery: dedupe.AtLeastOnce()}
@@ -94,7 +94,7 @@ func (s withoutDeadLetters) Describe() queue.Capabilities {
 	return caps
 }
 
-func TestLimitsOfAJobWithoutADeadLetterQueue(t *testing.T) {
+func TestJobWithoutDeadLetterQueueHasNoDefaultAttemptLimit(t *testing.T) {
 	t.Parallel()
 	const defaultAttempts = 50
 	for name, c := range map[string]struct {
@@ -107,7 +107,7 @@ func TestLimitsOfAJobWithoutADeadLetterQueue(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
-				log := h.logged()
+				log := h.captureLog()
 				h.Source = withoutDeadLetters{h.Queue}
 				h.Queue.Faults.DeadLetter = func(*queue.Message) error { return queue.ErrNoDeadLetterQueue }
 				h.Config.Dedupe.MaxAttempts = c.maxAttempts

@@ -35,16 +35,16 @@ func (s namedSource) Describe() queue.Capabilities {
 func refunder(q *memqueue.Queue, name string, b *fakeBank) consumer.Config {
 	return consumer.Config{
 		Source:  namedSource{q.Source(), name},
-		Handler: callOf(b.withReference), Recovery: reconcile.Lookup(2*time.Minute, b.lookup),
+		Handler: refundCall(b.withReference), Recovery: reconcile.Lookup(2*time.Minute, b.lookup),
 	}
 }
 
-func TestWorkerDoesNotResolveForAnotherWorkersProvider(t *testing.T) {
+func TestWorkerDoesNotResolveRecordsOfOtherQueueOrTenant(t *testing.T) {
 	t.Parallel()
 	for _, layout := range []string{"two queues", "two fixed tenants"} {
-		atSite(t, func(t *testing.T, s *site) {
+		withDeployEnv(t, func(t *testing.T, s *deployEnv) {
 			const refunds = 20
-			s.bank.after = failing("refund", context.DeadlineExceeded)
+			s.bank.after = failEffect("refund", context.DeadlineExceeded)
 			cards := refunder(s.queue, "cards", s.bank)
 			wallets := refunder(memqueue.New(memqueue.Config{}), "wallets", &fakeBank{})
 			if layout == "two fixed tenants" {
@@ -66,9 +66,9 @@ func TestWorkerDoesNotResolveForAnotherWorkersProvider(t *testing.T) {
 	}
 }
 
-func TestMessageThatReusesAKeyGivesNoRightToLookup(t *testing.T) {
+func TestReusedKeyDoesNotTriggerLookup(t *testing.T) {
 	t.Parallel()
-	atSite(t, func(t *testing.T, s *site) {
+	withDeployEnv(t, func(t *testing.T, s *deployEnv) {
 		s.send()
 		interruptions["lost response"](s, refunder(s.queue, "cards", s.bank))
 		time.Sleep(time.Hour)
@@ -82,9 +82,9 @@ func TestMessageThatReusesAKeyGivesNoRightToLookup(t *testing.T) {
 	})
 }
 
-func TestOwnMessageResolvesTheRecordOfARenamedQueue(t *testing.T) {
+func TestRedeliveryResolvesRecordAfterQueueRename(t *testing.T) {
 	t.Parallel()
-	atSite(t, func(t *testing.T, s *site) {
+	withDeployEnv(t, func(t *testing.T, s *deployEnv) {
 		s.send()
 		interruptions["lost response"](s, refunder(s.queue, "refunds", s.bank))
 		s.runFor(10*time.Minute, refunder(s.queue, "refunds-v2", s.bank))
@@ -92,9 +92,9 @@ func TestOwnMessageResolvesTheRecordOfARenamedQueue(t *testing.T) {
 	})
 }
 
-func TestRecordWaitsForItsSourceAndThenForAnOperator(t *testing.T) {
+func TestRecordInOtherReconcileGroupEventuallyNeedsOperator(t *testing.T) {
 	t.Parallel()
-	atSite(t, func(t *testing.T, s *site) {
+	withDeployEnv(t, func(t *testing.T, s *deployEnv) {
 		s.send()
 		interruptions["lost response"](s, refunder(s.queue, "refunds", s.bank))
 		var log strings.Builder
@@ -121,9 +121,9 @@ func TestRecordWaitsForItsSourceAndThenForAnOperator(t *testing.T) {
 	})
 }
 
-func TestHandleBatchLooksUpItsMessagesRecord(t *testing.T) {
+func TestHandleBatchLooksUpUnknownOutcome(t *testing.T) {
 	t.Parallel()
-	atSite(t, func(t *testing.T, s *site) {
+	withDeployEnv(t, func(t *testing.T, s *deployEnv) {
 		s.send()
 		interruptions["lost response"](s, refunder(s.queue, "refunds", s.bank))
 		time.Sleep(time.Hour)
@@ -160,9 +160,9 @@ func TestLookupsNeedASourceWithAName(t *testing.T) {
 }
 
 // A worker for the record's own source will resolve it shortly, so no operator should be alerted.
-func TestAbandonedRunOfAnotherSourceIsNotReportedAsListed(t *testing.T) {
+func TestAbandonedRunFromOtherSourceEmitsNoAttentionEvent(t *testing.T) {
 	t.Parallel()
-	atSite(t, func(t *testing.T, s *site) {
+	withDeployEnv(t, func(t *testing.T, s *deployEnv) {
 		s.send()
 		s.crash("refund", refunder(s.queue, "refunds", s.bank))
 		time.Sleep(time.Hour)
@@ -204,7 +204,7 @@ func handlerOf[T any](h *harness) consumer.Handler {
 	})
 }
 
-func TestLabelsReachTheLookupAndStayWithTheOutcome(t *testing.T) {
+func TestLabelsArePassedToLookupAndKeptAfterCompletion(t *testing.T) {
 	t.Parallel()
 	for name, handler := range map[string]func(*harness) consumer.Handler{
 		"value receiver":                 handlerOf[byValue],
@@ -232,7 +232,7 @@ func TestLabelsReachTheLookupAndStayWithTheOutcome(t *testing.T) {
 	}
 }
 
-func TestNullHasNoLabels(t *testing.T) {
+func TestNullBodyHasNoLabels(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(_ *testing.T, h *harness) {
 		h.Queue.Send(message("k", `null`))
@@ -242,7 +242,7 @@ func TestNullHasNoLabels(t *testing.T) {
 	})
 }
 
-func TestCustomersTextInALabelStopsNoPayment(t *testing.T) {
+func TestArbitraryLabelTextDoesNotBlockPayment(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{`\u06af\u0644\u200c\u0647\u0627`, `a\u0000\n\u00ad`, strings.Repeat("7", 5000)} {
 		inBubble(t, func(_ *testing.T, h *harness) {
@@ -254,7 +254,7 @@ func TestCustomersTextInALabelStopsNoPayment(t *testing.T) {
 	}
 }
 
-func TestNoResultCountsIfTheLookupNeedsAShortenedLabel(t *testing.T) {
+func TestLookupResultIsIgnoredIfLabelWasTruncated(t *testing.T) {
 	t.Parallel()
 	for _, found := range []bool{true, false} {
 		inBubble(t, func(t *testing.T, h *harness) {
@@ -279,7 +279,7 @@ func (l withLabels) Labels() map[string]string { return l }
 
 // Customer-supplied text can use up the space for labels, leaving no room even for the name of the label that the
 // lookup function needs.
-func TestNoResultCountsIfTheLookupNeedsALabelThatWasLeftOut(t *testing.T) {
+func TestLookupResultIsIgnoredIfLabelWasDropped(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(_ *testing.T, h *harness) {
 		h.UseLookup(func(_ context.Context, q reconcile.Query) (string, bool, error) {

@@ -13,7 +13,7 @@ import (
 
 // This tests the advice in docs/migrating.md for migrating from another program's deduplication table: the handler
 // checks the old table before performing the effect.
-func TestHandlerAsksTheFormerTable(t *testing.T) {
+func TestHandlerChecksLegacyTableBeforeEffect(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		former := map[string]string{"done": "COMPLETED", "lost": "INPROGRESS"}
 		paid := map[string]int{}

@@ -26,8 +26,8 @@ func inSteps(names ...string) workertest.Handler {
 	}
 }
 
-// sending returns a handler that sends an outbox message and passes the resulting error through wrap.
-func sending(to string, wrap func(error) error) workertest.Handler {
+// outboxHandler returns a handler that sends an outbox message and passes the resulting error through wrap.
+func outboxHandler(to string, wrap func(error) error) workertest.Handler {
 	return func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 		return "", wrap(outbox.Send(ctx, op, dedupe.OutboxMessage{To: to}))
 	}
@@ -53,7 +53,7 @@ func (rejectedTx) CompareAndSwap(context.Context, store.Key, store.Precondition,
 	return store.Record{}, fmt.Errorf("%w: %w", store.ErrRejected, missing("such table"))
 }
 
-func joining(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+func rejectedTxHandler(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 	return "", op.CompleteWith(func(store.Store, store.Transaction) (store.Transaction, error) {
 		return rejectedTx{}, nil
 	})
@@ -73,11 +73,11 @@ func (h *harness) wantNoAttempt(id string) {
 	}
 }
 
-func TestMissingSettingStopsTheWorkerAndCostsNoAttempt(t *testing.T) {
+func TestMissingSettingStopsWorkerWithoutCountingAttempt(t *testing.T) {
 	t.Parallel()
 	for _, wrap := range []func(error) error{asText, dedupe.Permanent} {
 		inBubble(t, func(t *testing.T, h *harness) {
-			h.Handle, h.Config.Dedupe.MaxAttempts = sending("q", wrap), 1
+			h.Handle, h.Config.Dedupe.MaxAttempts = outboxHandler("q", wrap), 1
 			h.Queue.Send(message("k", `{}`))
 			wantMisconfigured(t, h.restart(time.Hour), "Config.Sender")
 			h.WantRuns("k", 1)
@@ -93,13 +93,13 @@ func TestMissingSettingStopsTheWorkerAndCostsNoAttempt(t *testing.T) {
 	}
 }
 
-func TestMissingSettingStopsEveryWorkerAfterItsDrain(t *testing.T) {
+func TestMissingSettingDrainsAndStopsEveryWorker(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
 			time.Sleep(time.Duration(o.Amount) * time.Second)
 			if op.Key().ID == "k" {
-				return sending("q", asText)(ctx, op, o)
+				return outboxHandler("q", asText)(ctx, op, o)
 			}
 			return "done", ctx.Err()
 		}
@@ -115,7 +115,7 @@ func TestMissingSettingStopsEveryWorkerAfterItsDrain(t *testing.T) {
 
 // A handler may derive a step name, a destination or a transaction from its message. A rejected call may therefore be
 // caused by one customer's data rather than by misconfiguration, even on the first message that a new worker receives.
-func TestRejectedCallIsAFailedAttemptAndStopsNoWorker(t *testing.T) {
+func TestRejectedCallFailsAttemptWithoutStoppingWorker(t *testing.T) {
 	t.Parallel()
 	foreign := dedupe.NotCommitted(missing("table of another client"))
 	for says, c := range map[string]struct {
@@ -125,9 +125,9 @@ func TestRejectedCallIsAFailedAttemptAndStopsNoWorker(t *testing.T) {
 		"has no lookup function": {inSteps("charge"), deadletter.Exhausted},
 		"and no space":           {inSteps("pay/line 1"), deadletter.Exhausted},
 		"has already ended":      {inSteps("pay", "pay"), deadletter.Exhausted},
-		"no destination":         {sending("", asText), deadletter.Exhausted},
-		"no such queue":          {sending("q", dedupe.Permanent), deadletter.Failed},
-		"no such table":          {joining, deadletter.Exhausted},
+		"no destination":         {outboxHandler("", asText), deadletter.Exhausted},
+		"no such queue":          {outboxHandler("q", dedupe.Permanent), deadletter.Failed},
+		"no such table":          {rejectedTxHandler, deadletter.Exhausted},
 		"another client":         {workertest.HandlerFailingWith(foreign), deadletter.Exhausted},
 	} {
 		t.Run(says, func(t *testing.T) {

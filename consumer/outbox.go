@@ -38,7 +38,7 @@ func (t *deliveryTask) sendOutbox(rec *store.Record) queue.Settlement {
 	e.Err = errors.Join(e.Err, err)
 
 	f := t.factsOf(engine.MessageCompleted, rec)
-	f.takenBack = t.OwnershipLostErr() != nil
+	f.ownershipLost = t.OwnershipLostErr() != nil
 	f.outboxUnsent = true
 	f.outboxLost = errors.Is(err, dedupe.ErrNoResult)
 	f.waited = t.route.engine.Now().Sub(rec.EndedAt)

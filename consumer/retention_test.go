@@ -13,8 +13,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// aged returns a message of the given age from a queue with a retention period of 100 minutes.
-func aged(key string, age time.Duration) queue.Message {
+// agedMessage returns a message of the given age from a queue with a retention period of 100 minutes.
+func agedMessage(key string, age time.Duration) queue.Message {
 	m := message(key, `{}`)
 	m.EnqueuedAt, m.Retention = time.Now().Add(-age), 100*time.Minute
 	return m
@@ -35,7 +35,7 @@ func TestFailingMessageIsDeadLetteredInTheLastTenthOfItsRetention(t *testing.T) 
 			withReceiveLimit(t, 100, func(t *testing.T, h *harness) {
 				h.Config.Recovery = c.recovery
 				h.Handle = workertest.SingleStepHandler(workertest.HandlerFailingWith(c.err))
-				h.Queue.Send(aged("k", 85*time.Minute))
+				h.Queue.Send(agedMessage("k", 85*time.Minute))
 				defer h.StartWorker().Stop()
 				if elapse(5*time.Minute - time.Second); len(h.Queue.DeadLetters()) > 0 {
 					t.Error("got a dead letter before the last tenth of the retention period")
@@ -47,11 +47,11 @@ func TestFailingMessageIsDeadLetteredInTheLastTenthOfItsRetention(t *testing.T) 
 	}
 }
 
-func TestHoldEndsAtHalfOfTheRetention(t *testing.T) {
+func TestHeldMessageIsReleasedHalfwayThroughRetention(t *testing.T) {
 	t.Parallel()
 	withReceiveLimit(t, 3, func(t *testing.T, h *harness) {
 		h.Handle = workertest.HandlerFailingWith(dedupe.Unavailable(errPlain))
-		m := aged("k", 45*time.Minute)
+		m := agedMessage("k", 45*time.Minute)
 		h.Queue.Send(m)
 		h.RunWorkerFor(7 * time.Minute)
 		h.wantListedDeadLetter(deadletter.Exhausted)
@@ -64,7 +64,7 @@ func TestHoldEndsAtHalfOfTheRetention(t *testing.T) {
 	})
 }
 
-func TestOldBacklogRunsAndIsNotGivenUp(t *testing.T) {
+func TestMessagesNearRetentionLimitRunWithoutGivingUp(t *testing.T) {
 	t.Parallel()
 	withReceiveLimit(t, 5, func(_ *testing.T, h *harness) {
 		h.SetJobHandler(func(ctx context.Context, o order) error {
@@ -73,9 +73,9 @@ func TestOldBacklogRunsAndIsNotGivenUp(t *testing.T) {
 			}
 			return h.orGiveUp(ctx, errLocked)
 		})
-		failsOnce := aged("k", 99*time.Minute)
+		failsOnce := agedMessage("k", 99*time.Minute)
 		failsOnce.Body = []byte(`{"amount":1}`)
-		h.Queue.Send(failsOnce, aged("healthy", 99*time.Minute))
+		h.Queue.Send(failsOnce, agedMessage("healthy", 99*time.Minute))
 		defer h.StartWorker().Stop()
 		elapse(time.Second)
 		h.WantState("healthy", store.StateCompleted)
@@ -88,13 +88,13 @@ func TestOldBacklogRunsAndIsNotGivenUp(t *testing.T) {
 }
 
 // The redeliveries must not run the handler, or it would give up on the job during the last one.
-func TestDeniedDeadLetterReturnsEachSecondWithoutARun(t *testing.T) {
+func TestDeniedDeadLetteringRedeliversWithoutRunningHandler(t *testing.T) {
 	t.Parallel()
 	withReceiveLimit(t, 3, func(t *testing.T, h *harness) {
-		log := h.logged()
+		log := h.captureLog()
 		h.Queue.Faults.DeadLetter = func(*queue.Message) error { return queue.ErrMisconfigured }
 		h.Handle = workertest.HandlerFailingWith(errPlain)
-		h.Queue.Send(aged("k", 91*time.Minute))
+		h.Queue.Send(agedMessage("k", 91*time.Minute))
 		h.RunWorkerFor(2500 * time.Millisecond)
 		h.WantRuns("k", 1)
 		wantLines(t, log, "could not be dead-lettered; the queue will move it", 1)
@@ -108,17 +108,17 @@ func TestHeldMessageIsDeadLetteredInTimeWhileTheStoreIsDown(t *testing.T) {
 		defer h.StartWorker().Stop()
 		elapse(time.Second)
 		h.Store.FailAllCalls(errPlain)
-		h.Queue.Send(aged("k", 90*time.Minute))
+		h.Queue.Send(agedMessage("k", 90*time.Minute))
 		elapse(6 * time.Minute)
 		h.WantDeadLetter("m-k", deadletter.RetentionEnding)
 	})
 }
 
-func TestRateLimitedMessageWaitsUntilItsLastMinutes(t *testing.T) {
+func TestRateLimitedMessageWaitsUntilRetentionNearlyExpires(t *testing.T) {
 	t.Parallel()
 	withReceiveLimit(t, 100, func(t *testing.T, h *harness) {
 		h.Config.TenantLimiter = exhaustedLimiter{}
-		h.Queue.Send(aged("k", 91*time.Minute))
+		h.Queue.Send(agedMessage("k", 91*time.Minute))
 		defer h.StartWorker().Stop()
 		if elapse(3 * time.Minute); len(h.Queue.DeadLetters()) > 0 {
 			t.Error("a healthy message was dead-lettered while it still had time to run")
@@ -128,7 +128,7 @@ func TestRateLimitedMessageWaitsUntilItsLastMinutes(t *testing.T) {
 	})
 }
 
-func TestMaxPartialHoldsInTheSecondHalfOfTheRetention(t *testing.T) {
+func TestMaxPartialAppliesInSecondHalfOfRetention(t *testing.T) {
 	t.Parallel()
 	withReceiveLimit(t, 100, func(_ *testing.T, h *harness) {
 		h.Config.MaxPartial, h.Config.Workers = 1, 1
@@ -136,13 +136,13 @@ func TestMaxPartialHoldsInTheSecondHalfOfTheRetention(t *testing.T) {
 			_, _ = dedupe.Step(ctx, op, "hold", func(context.Context, string) (string, error) { return "id", nil })
 			return "", dedupe.Unavailable(errPlain)
 		}
-		h.Queue.Send(aged("k", time.Hour), aged("next", time.Hour))
+		h.Queue.Send(agedMessage("k", time.Hour), agedMessage("next", time.Hour))
 		h.RunWorkerFor(5 * time.Minute)
 		h.WantRuns("next", 0)
 	})
 }
 
-func TestOldRecordsThatWaitForASlotAfterAnOutageStillRun(t *testing.T) {
+func TestOldMessagesWaitingForSlotAfterOutageStillRun(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(_ *testing.T, h *harness) {
 		h.Queue.Visibility, h.Config.Workers = time.Hour, 1
@@ -155,7 +155,7 @@ func TestOldRecordsThatWaitForASlotAfterAnOutageStillRun(t *testing.T) {
 			return workertest.SlowHandler(20*time.Minute)(ctx, op, o)
 		}
 		for i := range 2 {
-			h.Queue.Send(aged(fmt.Sprint("k", i), 51*time.Minute))
+			h.Queue.Send(agedMessage(fmt.Sprint("k", i), 51*time.Minute))
 		}
 		h.RunWorkerFor(45 * time.Minute)
 		h.WantQueueEmpty()
@@ -167,7 +167,7 @@ type sourceWithoutVisibility struct{ queue.Source }
 
 func (sourceWithoutVisibility) Describe() queue.Capabilities { return queue.Capabilities{} }
 
-func TestHeldRecordsLeaveInTimeWhenTheirOutageTurnsIntoAnother(t *testing.T) {
+func TestHeldMessagesAreDeadLetteredInTimeAcrossConsecutiveOutages(t *testing.T) {
 	t.Parallel()
 	for _, storeFails := range []bool{false, true} { // If false, unknown outcomes throttle the worker instead.
 		inBubble(t, func(t *testing.T, h *harness) {
@@ -184,7 +184,7 @@ func TestHeldRecordsLeaveInTimeWhenTheirOutageTurnsIntoAnother(t *testing.T) {
 			}
 			for i := range records {
 				key := fmt.Sprint("k", i)
-				h.Queue.Send(workertest.WithMessageGroup(key, aged(key, 80*time.Minute)))
+				h.Queue.Send(workertest.WithMessageGroup(key, agedMessage(key, 80*time.Minute)))
 			}
 			defer h.StartWorker().Stop()
 			elapse(time.Minute + time.Millisecond)

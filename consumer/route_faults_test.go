@@ -87,8 +87,8 @@ func runShopScenario(t *testing.T) (r shopReport) {
 	s.bankDown.Store(true)
 	s.send(shopOrders, "refund", "mail", "invoice")
 	time.Sleep(4 * time.Second)
-	r.LateRefunds = s.undone("refund", shopOrders)
-	r.LateMails = s.undone("mail", shopOrders)
+	r.LateRefunds = s.pendingJobs("refund", shopOrders)
+	r.LateMails = s.pendingJobs("mail", shopOrders)
 	s.bankDown.Store(false)
 	s.await(onlyVouchersLeft)
 
@@ -109,7 +109,7 @@ func runShopScenario(t *testing.T) (r shopReport) {
 
 	for operation, orders := range s.ordered {
 		r.Jobs += len(orders)
-		r.Lost += s.undone(operation, 0)
+		r.Lost += s.pendingJobs(operation, 0)
 		for _, id := range orders {
 			r.DoubleEffects += max(s.providers[operation].PaymentCount(id)-1, 0)
 		}
@@ -134,8 +134,8 @@ func (s *shopScenario) send(n int, operations ...string) (messageIDs []string) {
 	return messageIDs
 }
 
-// undone returns the number of jobs for operation that have not taken effect, ignoring the first skip jobs.
-func (s *shopScenario) undone(operation string, skip int) (n int) {
+// pendingJobs returns the number of jobs for operation that have not taken effect, ignoring the first skip jobs.
+func (s *shopScenario) pendingJobs(operation string, skip int) (n int) {
 	for _, id := range s.ordered[operation][skip:] {
 		if s.providers[operation].PaymentCount(id) == 0 {
 			n++

@@ -18,8 +18,8 @@ import (
 )
 
 // failRefunds makes every refund fail with err and every email succeed.
-func (s *shop) failRefunds(err error) {
-	s.fails = func(_ context.Context, operation string) error {
+func (s *routeEnv) failRefunds(err error) {
+	s.onRun = func(_ context.Context, operation string) error {
 		if operation == "refund" {
 			return err
 		}
@@ -27,16 +27,16 @@ func (s *shop) failRefunds(err error) {
 	}
 }
 
-func TestSuccessOfOneRouteHidesNoFailureOfAnother(t *testing.T) {
+func TestHealthyRouteDoesNotMaskFailingRoute(t *testing.T) {
 	for err, outage := range map[error]bool{dedupe.Unavailable(errPlain): true, errPlain: false} {
-		inShop(t, func(t *testing.T, s *shop) {
+		withRouteEnv(t, func(t *testing.T, s *routeEnv) {
 			began := time.Now()
 			s.failRefunds(err)
-			s.ask("refund", "k")
+			s.enqueue("refund", "k")
 			w := s.start(s.cfg)
 			defer w.Stop()
 			for i := range 10 {
-				s.ask("mail", fmt.Sprint(i))
+				s.enqueue("mail", fmt.Sprint(i))
 				elapse(time.Minute)
 			}
 			h := w.Health()
@@ -55,19 +55,19 @@ func TestSuccessOfOneRouteHidesNoFailureOfAnother(t *testing.T) {
 	}
 }
 
-func TestOutagesOfTwoRoutesEndAndAreLoggedApart(t *testing.T) {
-	inShop(t, func(t *testing.T, s *shop) {
+func TestRouteOutagesAreTrackedAndLoggedSeparately(t *testing.T) {
+	withRouteEnv(t, func(t *testing.T, s *routeEnv) {
 		var log strings.Builder
 		s.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		mailsAreBack := time.Now().Add(time.Minute)
-		s.fails = func(_ context.Context, operation string) error {
+		s.onRun = func(_ context.Context, operation string) error {
 			if operation == "mail" && time.Now().After(mailsAreBack) {
 				return nil
 			}
 			return dedupe.Unavailable(errPlain)
 		}
-		s.ask("refund", "k")
-		s.ask("mail", "k")
+		s.enqueue("refund", "k")
+		s.enqueue("mail", "k")
 		w := s.start(s.cfg)
 		elapse(2 * time.Minute)
 		if all := w.Health().Operations; all["refund"].ProviderErr == nil || all["mail"].ProviderErr != nil {
@@ -104,17 +104,17 @@ func (s rejectingStore) CompareAndSwap(
 	return s.Store.CompareAndSwap(ctx, key, expect, next)
 }
 
-func TestOutageOfTheStoreBringsBackNoOldFailureOfAnotherRoute(t *testing.T) {
-	inShop(t, func(t *testing.T, s *shop) {
+func TestStoreOutageDoesNotReviveOldFailureOnOtherRoute(t *testing.T) {
+	withRouteEnv(t, func(t *testing.T, s *routeEnv) {
 		var down atomic.Bool
 		s.cfg.Store = rejectingStore{s.cfg.Store, func(store.Record) bool { return down.Load() }}
 		s.failRefunds(dedupe.Permanent(errPlain))
-		s.ask("refund", "k")
+		s.enqueue("refund", "k")
 		w := s.start(s.cfg)
 		defer w.Stop()
 		elapse(time.Hour)
 		down.Store(true)
-		s.ask("mail", "k")
+		s.enqueue("mail", "k")
 		elapse(time.Minute)
 		if all := w.Health().Operations; !all["refund"].FailingSince.IsZero() || all["mail"].FailingSince.IsZero() {
 			t.Errorf("got %+v, want only the mail route to be failing", all)
@@ -122,13 +122,13 @@ func TestOutageOfTheStoreBringsBackNoOldFailureOfAnotherRoute(t *testing.T) {
 	})
 }
 
-func TestUnwrittenOutcomesThatFillARoutesLimitCountAsItsFailure(t *testing.T) {
-	inShop(t, func(t *testing.T, s *shop) {
+func TestRouteIsFailingWhenUnwrittenOutcomesFillItsSlots(t *testing.T) {
+	withRouteEnv(t, func(t *testing.T, s *routeEnv) {
 		s.cfg.Routes[refundRoute].Workers = 1
 		s.cfg.Store = rejectingStore{s.cfg.Store, func(next store.Record) bool {
 			return next.State == store.StateCompleted
 		}}
-		s.ask("refund", "k")
+		s.enqueue("refund", "k")
 		w := s.start(s.cfg)
 		defer w.Stop()
 		elapse(time.Minute)
@@ -144,12 +144,12 @@ func TestUnwrittenOutcomesThatFillARoutesLimitCountAsItsFailure(t *testing.T) {
 	})
 }
 
-func TestBacklogAndBlockedGroupsShowUnderTheirOperation(t *testing.T) {
-	inShop(t, func(t *testing.T, s *shop) {
+func TestBacklogAndBlockedGroupsAreReportedPerOperation(t *testing.T) {
+	withRouteEnv(t, func(t *testing.T, s *routeEnv) {
 		s.cfg.Routes[refundRoute].Recovery = reconcile.Lookup(time.Second, workertest.FixedLookup(false, errPlain))
 		s.failRefunds(errPlain)
 		for i, kind := range []string{"refund", "typo"} {
-			s.ask(kind, "k")
+			s.enqueue(kind, "k")
 			s.Queue.Entries[i].Message.Group = kind
 		}
 		w := s.start(s.cfg)

@@ -11,15 +11,15 @@ import (
 
 // slowMails queues n emails that each take the given time to send, and sets the mail route's concurrency limit to
 // workers.
-func (s *shop) slowMails(n, workers int, takes time.Duration) {
+func (s *routeEnv) slowMails(n, workers int, takes time.Duration) {
 	s.Queue.Visibility, s.cfg.Routes[mailRoute].Workers = time.Hour, workers
-	s.fails = func(ctx context.Context, _ string) error { return wait(ctx, takes) }
+	s.onRun = func(ctx context.Context, _ string) error { return wait(ctx, takes) }
 	for i := range n {
-		s.ask("mail", fmt.Sprint(i))
+		s.enqueue("mail", fmt.Sprint(i))
 	}
 }
 
-func (s *shop) wantWithinTheReceiveLimit() {
+func (s *routeEnv) wantWithinTheReceiveLimit() {
 	s.T.Helper()
 	if most := s.maxReceives(); most > s.limit {
 		s.T.Errorf("a message was received %d times, so SQS would have dead-lettered it", most)
@@ -27,7 +27,7 @@ func (s *shop) wantWithinTheReceiveLimit() {
 }
 
 // handleBatch calls HandleBatch with up to n messages and a one-minute timeout.
-func (s *shop) handleBatch(n int) {
+func (s *routeEnv) handleBatch(n int) {
 	s.T.Helper()
 	c, err := consumer.New(s.cfg)
 	if err != nil {
@@ -41,19 +41,19 @@ func (s *shop) handleBatch(n int) {
 	}
 }
 
-func TestRouteTakesNoMoreHandlersThanItsLimit(t *testing.T) {
-	inShop(t, func(_ *testing.T, s *shop) {
+func TestRouteRespectsConcurrencyLimit(t *testing.T) {
+	withRouteEnv(t, func(_ *testing.T, s *routeEnv) {
 		s.limit, s.cfg.Routes[refundRoute].Workers = 5, 2
-		s.fails = func(ctx context.Context, operation string) error {
+		s.onRun = func(ctx context.Context, operation string) error {
 			if operation == "refund" {
 				return wait(ctx, 10*time.Second)
 			}
 			return nil
 		}
 		for i := range 100 {
-			s.ask("refund", fmt.Sprint(i))
+			s.enqueue("refund", fmt.Sprint(i))
 		}
-		s.ask("mail", "k")
+		s.enqueue("mail", "k")
 		defer s.start(s.cfg).Stop()
 		elapse(5 * time.Second)
 		s.want(0, 1)
@@ -64,20 +64,20 @@ func TestRouteTakesNoMoreHandlersThanItsLimit(t *testing.T) {
 	})
 }
 
-func TestBacklogOfALimitedRouteOutlastsRestarts(t *testing.T) {
-	inShop(t, func(_ *testing.T, s *shop) {
+func TestLimitedRouteBacklogSurvivesRestarts(t *testing.T) {
+	withRouteEnv(t, func(_ *testing.T, s *routeEnv) {
 		s.limit = 5
 		s.slowMails(200, 2, 20*time.Second)
 		for range 6 {
-			s.work(s.cfg, 7*time.Minute)
+			s.runWorker(s.cfg, 7*time.Minute)
 		}
 		s.wantWithinTheReceiveLimit()
 	})
 }
 
-func TestLimitedRouteSpreadsOverNewWorkers(t *testing.T) {
+func TestLimitedRouteBacklogSpreadsToNewWorkers(t *testing.T) {
 	for _, limit := range []int{5, 100} {
-		inShop(t, func(t *testing.T, s *shop) {
+		withRouteEnv(t, func(t *testing.T, s *routeEnv) {
 			s.limit = limit
 			s.slowMails(200, 2, 50*time.Second)
 			defer s.start(s.cfg).Stop()
@@ -94,12 +94,12 @@ func TestLimitedRouteSpreadsOverNewWorkers(t *testing.T) {
 	}
 }
 
-func TestWorkerIsNotLiveIfHungHandlersFillARoutesLimit(t *testing.T) {
-	inShop(t, func(t *testing.T, s *shop) {
+func TestLivenessFailsWhenHungHandlersFillRouteSlots(t *testing.T) {
+	withRouteEnv(t, func(t *testing.T, s *routeEnv) {
 		s.slowMails(3, 2, 0)
 		s.cfg.Routes[mailRoute].Timeout = time.Minute
 		returns := make(chan struct{})
-		s.fails = func(context.Context, string) error {
+		s.onRun = func(context.Context, string) error {
 			<-returns
 			return nil
 		}
@@ -120,8 +120,8 @@ func TestWorkerIsNotLiveIfHungHandlersFillARoutesLimit(t *testing.T) {
 
 // Each batch has time to send only one email, so the remaining messages must be redelivered in groups small enough to
 // finish.
-func TestPortionsOfABatchFitTheRoutesLimit(t *testing.T) {
-	inShop(t, func(_ *testing.T, s *shop) {
+func TestBatchRedeliveriesAreStaggeredToFitRouteLimit(t *testing.T) {
+	withRouteEnv(t, func(_ *testing.T, s *routeEnv) {
 		s.limit = 5
 		s.slowMails(10, 1, 35*time.Second)
 		for s.Queue.UnsettledCount() > 0 {
@@ -131,12 +131,12 @@ func TestPortionsOfABatchFitTheRoutesLimit(t *testing.T) {
 	})
 }
 
-func TestSlowRouteSendsNoQuickJobOfItsBatchBack(t *testing.T) {
-	inShop(t, func(_ *testing.T, s *shop) {
+func TestSlowRouteDoesNotRequeueFastJobsInSameBatch(t *testing.T) {
+	withRouteEnv(t, func(_ *testing.T, s *routeEnv) {
 		s.cfg.Workers = 2
-		s.ask("refund", "k")
+		s.enqueue("refund", "k")
 		s.slowMails(22, 0, 0)
-		s.fails = func(ctx context.Context, operation string) error {
+		s.onRun = func(ctx context.Context, operation string) error {
 			return wait(ctx, map[string]time.Duration{"refund": 28 * time.Second, "mail": 2 * time.Second}[operation])
 		}
 		s.handleBatch(100)

@@ -21,7 +21,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestOutboxMessageIsSentAfterTheCompletionAndBeforeTheAck(t *testing.T) {
+func TestOutboxMessageIsSentAfterCompletionAndBeforeAck(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var out workertest.RecordingSender
 		h.Config.Dedupe.Sender = outbox.SendFunc(func(ctx context.Context, d store.OutboxBatch) error {
@@ -64,7 +64,7 @@ func TestOutboxMessageIsSentAfterTheCompletionAndBeforeTheAck(t *testing.T) {
 
 // While the sender is failing, the incoming message is not acked. It is redelivered with increasing delays, but its
 // handler does not run again.
-func TestOutboxMessageThatFailsHoldsUpTheAck(t *testing.T) {
+func TestFailedOutboxSendDelaysAck(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		const failures = 6
 		out := workertest.RecordingSender{Fail: func(call int) error {
@@ -109,7 +109,7 @@ func TestOutboxMessageThatFailsHoldsUpTheAck(t *testing.T) {
 
 // Even a sender outage that lasts for days uses few deliveries, and the worker dead-letters the message with a reason
 // before the broker would move it silently. A redrive then sends the outbox messages without rerunning the handler.
-func TestOutboxMessageThatCannotBeSentForADay(t *testing.T) {
+func TestMessageIsDeadLetteredIfOutboxSendFailsForADay(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var fixed atomic.Bool
 		out := workertest.RecordingSender{Fail: func(int) error {
@@ -141,7 +141,7 @@ func TestOutboxMessageThatCannotBeSentForADay(t *testing.T) {
 
 // If the broker revokes a message during a failed send, the worker does not requeue it. The message's new owner sends
 // the outbox messages.
-func TestOutboxMessageOfALostMessage(t *testing.T) {
+func TestRevokedMessageIsNotRequeuedAfterOutboxFailure(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		revoked := make(chan struct{})
 		h.Source = workertest.RevokingSource{Queue: h.Queue, Revoked: revoked}
@@ -159,7 +159,7 @@ func TestOutboxMessageOfALostMessage(t *testing.T) {
 }
 
 // If shutdown begins after the operation completes, the outbox messages are still sent, subject to a time limit.
-func TestOutboxMessageIsSentDuringTheStop(t *testing.T) {
+func TestOutboxMessageIsSentDuringShutdown(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var out workertest.RecordingSender
 		h.Config.Dedupe.Sender = outbox.SendFunc(func(ctx context.Context, d store.OutboxBatch) error {
@@ -181,11 +181,11 @@ func TestOutboxMessageIsSentDuringTheStop(t *testing.T) {
 }
 
 // If the outbox messages are lost, the incoming message must not be redelivered forever or silently dropped.
-func TestOutboxMessageThatIsLostIsADeadLetter(t *testing.T) {
+func TestMessageIsDeadLetteredIfItsOutboxIsLost(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var out workertest.RecordingSender
 		h.Config.Dedupe.Sender = outbox.SendFunc(out.Send)
-		rec := h.abandoned("k", store.Rerun, 1)
+		rec := h.abandonedRecord("k", store.Rerun, 1)
 		rec.State, rec.Outbox.Count, rec.Result = store.StateCompleted, 1, &dedupe.Result{}
 		h.Store.Put(rec)
 		h.Queue.Send(message("k", `{"amount":1}`))
@@ -198,9 +198,9 @@ func TestOutboxMessageThatIsLostIsADeadLetter(t *testing.T) {
 	})
 }
 
-func TestSendersErrorIsLoggedWithoutItsText(t *testing.T) {
+func TestSenderErrorIsLoggedWithoutItsText(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		var log page
+		var log logBuffer
 		h.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		h.Config.Observe = func(_ context.Context, e consumer.Event) { fmt.Fprintln(&log, e.Err) }
 		h.Config.Dedupe.Sender = outbox.SendFunc(func(_ context.Context, d store.OutboxBatch) error {

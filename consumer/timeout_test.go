@@ -16,23 +16,23 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-const runsLong = `WARN msg="a handler is taking unusually long" operation=pay `
+const slowWarning = `WARN msg="a handler is taking unusually long" operation=pay `
 
-func hangs(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
+func blockUntilCanceled(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 	<-ctx.Done()
 	return "", ctx.Err()
 }
 
-func TestHangingHandlerIsLoggedAndEndsAfterAnHour(t *testing.T) {
+func TestHangingHandlerIsLoggedAndTimesOutAfterAnHour(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
-		log := h.logged()
-		h.Handle = hangs
+		log := h.captureLog()
+		h.Handle = blockUntilCanceled
 		h.Queue.Send(message("k", `{}`))
 		w := h.StartWorker()
 		defer w.Stop()
 		elapse(59 * time.Minute)
-		wantLines(t, log, runsLong+`for=(10|20|40)m0s timeout=1h0m0s key_hash=\w+ message_id=`, 3)
+		wantLines(t, log, slowWarning+`for=(10|20|40)m0s timeout=1h0m0s key_hash=\w+ message_id=`, 3)
 		wantLines(t, log, "handler failed", 0)
 		elapse(2 * time.Minute)
 		wantLines(t, log, `err="context deadline exceeded \(the handler's Timeout of 1h0m0s expired\)" attempt=1 `, 1)
@@ -43,21 +43,21 @@ func TestHangingHandlerIsLoggedAndEndsAfterAnHour(t *testing.T) {
 func TestEachTimeoutUsesAnAttempt(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
-		log := h.logged()
-		h.Config.Timeout, h.Handle = time.Minute, hangs
+		log := h.captureLog()
+		h.Config.Timeout, h.Handle = time.Minute, blockUntilCanceled
 		h.Queue.Send(message("k", `{}`))
 		h.RunWorkerFor(time.Hour)
 		h.WantRuns("k", 5)
 		h.WantDeadLetter(h.Events[0].MessageID, deadletter.Exhausted)
-		wantLines(t, log, runsLong+"for=30s timeout=1m0s", 5)
-		wantLines(t, log, runsLong, 5)
+		wantLines(t, log, slowWarning+"for=30s timeout=1m0s", 5)
+		wantLines(t, log, slowWarning, 5)
 	})
 }
 
 func TestHandlerThatReturnsInTimeIsNotLogged(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
-		log := h.logged()
+		log := h.captureLog()
 		h.Handle = workertest.SlowHandler(9 * time.Minute)
 		h.Queue.Send(message("k", `{}`))
 		h.RunWorkerFor(2 * time.Hour)
@@ -69,17 +69,17 @@ func TestHandlerThatReturnsInTimeIsNotLogged(t *testing.T) {
 func TestNoTimeoutLetsAHandlerRunForHours(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
-		log := h.logged()
+		log := h.captureLog()
 		h.Config.Timeout, h.Handle = consumer.NoTimeout, workertest.SlowHandler(3*time.Hour)
 		h.Queue.Send(message("k", `{}`))
 		h.RunWorkerFor(4 * time.Hour)
 		h.WantRuns("k", 1)
 		h.WantQueueEmpty()
-		wantLines(t, log, runsLong+`for=\w+ timeout=none`, 5)
+		wantLines(t, log, slowWarning+`for=\w+ timeout=none`, 5)
 	})
 }
 
-func TestHandlerThatIgnoresItsTimeoutKeepsItsOperationAndItsSuccessCounts(t *testing.T) {
+func TestHandlerThatIgnoresTimeoutKeepsLeaseAndCanStillSucceed(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r *harness) {
 		r.Config.Timeout, r.Handle = time.Minute,
@@ -107,7 +107,7 @@ func TestHandlerThatIgnoresItsTimeoutKeepsItsOperationAndItsSuccessCounts(t *tes
 	})
 }
 
-func TestTimeoutInAStepLeavesItInDoubt(t *testing.T) {
+func TestTimeoutDuringStepLeavesOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	for name, report := range map[string]func(error) error{
 		"plain": func(err error) error { return err },
@@ -157,7 +157,7 @@ func TestNoStepBeginsAfterTheTimeout(t *testing.T) {
 	})
 }
 
-func TestStopAfterATimeoutDoesNotGiveTheAttemptBack(t *testing.T) {
+func TestTimedOutAttemptStillCountsAfterShutdown(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(_ *testing.T, h *harness) {
 		h.Config.Timeout, h.Config.DrainTimeout, h.Config.Dedupe.MaxAttempts = time.Second, time.Second, 1
@@ -171,7 +171,7 @@ func TestStopAfterATimeoutDoesNotGiveTheAttemptBack(t *testing.T) {
 	})
 }
 
-func TestTheEndOfABatchShortensTheTimeout(t *testing.T) {
+func TestBatchDeadlineCapsHandlerTimeout(t *testing.T) {
 	t.Parallel()
 	for timeout, want := range map[time.Duration]time.Duration{
 		time.Minute:        time.Minute,
@@ -209,7 +209,7 @@ func TestTheEndOfABatchShortensTheTimeout(t *testing.T) {
 	}
 }
 
-func TestTimeoutWithoutMeasureIsRejected(t *testing.T) {
+func TestOutOfRangeTimeoutIsRejected(t *testing.T) {
 	t.Parallel()
 	for _, timeout := range []time.Duration{30, -time.Second, math.MaxInt64} {
 		cfg := consumer.Config{Recovery: dedupe.AtLeastOnce(), Timeout: timeout}

@@ -56,7 +56,7 @@ func TestConfigReportsEveryProblem(t *testing.T) {
 // NewClient rejects settings that would make a healthy owner lose its lease or the deduplication window expire too
 // soon.
 // Reported elsewhere: a reaper killed healthy jobs with slow heartbeats. https://github.com/hurttlocker/o8/issues/1585
-func TestConfigRelations(t *testing.T) {
+func TestConfigValidatesLeaseWindowAndClockSkew(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		cfg dedupe.Config
@@ -75,7 +75,7 @@ func TestConfigRelations(t *testing.T) {
 	}
 }
 
-func TestNamesOfStatesAndModes(t *testing.T) {
+func TestStateAndModeNamesRoundTrip(t *testing.T) {
 	t.Parallel()
 	for s := store.StateAbsent; s <= store.StateTerminated; s++ {
 		if got, ok := store.ParseState(s.String()); !ok || got != s {
@@ -144,7 +144,7 @@ func TestOutboxChangesOnlyAnInvalidKey(t *testing.T) {
 	}
 }
 
-func TestObservers(t *testing.T) {
+func TestObserversCallsEachInOrderAndSkipsNil(t *testing.T) {
 	t.Parallel()
 	var told []string
 	f := func(name string) func(context.Context, dedupe.Transition) {

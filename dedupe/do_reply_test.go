@@ -23,14 +23,14 @@ import (
 // wantAction calls Do with a handler that returns err, and checks the action in the reply.
 func wantAction(t *testing.T, client *dedupe.Client, err error, want dedupe.Action) dedupe.Reply[receipt] {
 	t.Helper()
-	reply, err := dedupetest.Do(t.Context(), client, key, hundred, give(receipt{"r1"}, err))
+	reply, err := dedupetest.Do(t.Context(), client, key, body100, returns(receipt{"r1"}, err))
 	if reply.Action != want || want == dedupe.ActionRetry && reply.RetryAfter <= 0 {
 		t.Errorf("got %+v, %v; want %v, with a positive RetryAfter if it is a retry", reply, err, want)
 	}
 	return reply
 }
 
-func TestDoSaysWhatBecomesOfTheMessage(t *testing.T) {
+func TestDoReturnsMessageActionForEachOutcome(t *testing.T) {
 	t.Parallel()
 	const retry, remove, dead = dedupe.ActionRetry, dedupe.ActionAck, dedupe.ActionDeadLetter
 	boom := errors.New("boom")
@@ -55,7 +55,7 @@ func TestDoSaysWhatBecomesOfTheMessage(t *testing.T) {
 	}
 }
 
-func TestDoSaysHowLongToWait(t *testing.T) {
+func TestDoReturnsRetryDelay(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
 		wantWait := func(err error, want time.Duration) {
@@ -68,7 +68,7 @@ func TestDoSaysHowLongToWait(t *testing.T) {
 		wantWait(nil, time.Second)
 		ln.SetPersistentFault(dedupetest.NoFault)
 		wantWait(dedupe.RetryAfter(dedupe.NotCommitted(errors.New("busy")), 3*time.Hour), 3*time.Hour)
-		claim(t, client, string(hundred))
+		claim(t, client, string(body100))
 		wantWait(nil, 65*time.Second)
 		time.Sleep(10 * time.Minute)
 		wantWait(nil, 10*time.Minute)
@@ -77,7 +77,7 @@ func TestDoSaysHowLongToWait(t *testing.T) {
 	})
 }
 
-func TestMessageStaysUntilItsRepliesAreSent(t *testing.T) {
+func TestMessageIsNotAckedUntilOutboxIsSent(t *testing.T) {
 	t.Parallel()
 	down := errors.New("down")
 	sender := outbox.SendFunc(func(context.Context, store.OutboxBatch) error { return down })
@@ -86,7 +86,7 @@ func TestMessageStaysUntilItsRepliesAreSent(t *testing.T) {
 			send := func(ctx context.Context, op *dedupe.Operation) (receipt, error) {
 				return receipt{}, outbox.Send(ctx, op, dedupe.OutboxMessage{To: "replies"})
 			}
-			if reply, err := dedupetest.Do(t.Context(), client, key, hundred,
+			if reply, err := dedupetest.Do(t.Context(), client, key, body100,
 				send); reply.Action != dedupe.ActionRetry {
 				t.Errorf("got %+v, %v; want a retry", reply, err)
 			}
@@ -96,7 +96,7 @@ func TestMessageStaysUntilItsRepliesAreSent(t *testing.T) {
 		})
 }
 
-func TestDefaultWindowOutlastsSQS(t *testing.T) {
+func TestDefaultWindowOutlastsSQSRetention(t *testing.T) {
 	t.Parallel()
 	bubble(t, dedupe.AtLeastOnce(), dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
 		wantAction(t, client, nil, dedupe.ActionAck)
@@ -107,7 +107,7 @@ func TestDefaultWindowOutlastsSQS(t *testing.T) {
 	})
 }
 
-func TestPaidWithoutAUsableResultIsDeleted(t *testing.T) {
+func TestCompletedOperationWithoutUsableResultIsAcked(t *testing.T) {
 	t.Parallel()
 	for body, want := range map[string]error{"": nil, `{"id":7}`: dedupe.ErrNoResult, `{} {}`: dedupe.ErrNoResult} {
 		bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
@@ -117,7 +117,7 @@ func TestPaidWithoutAUsableResultIsDeleted(t *testing.T) {
 				res); err != nil {
 				t.Fatal(err)
 			}
-			reply, err := dedupetest.Do(t.Context(), client, key, hundred, neverRun(t))
+			reply, err := dedupetest.Do(t.Context(), client, key, body100, neverRun(t))
 			if !errors.Is(err, want) || !reply.Omitted || reply.Action != dedupe.ActionAck {
 				t.Errorf("result %q: got %+v, %v; want Omitted, ActionAck and %v", body, reply, err, want)
 			}
@@ -125,7 +125,7 @@ func TestPaidWithoutAUsableResultIsDeleted(t *testing.T) {
 	}
 }
 
-func TestDoTellsRequestsApartOrRejectsThem(t *testing.T) {
+func TestDoDetectsKeyReuseForJSONAndBinaryRequests(t *testing.T) {
 	t.Parallel()
 	protobuf := "\n{" + strings.Repeat("x", 123) // A 123-byte first field makes the message start like JSON.
 	for name, c := range map[string]struct {
@@ -143,7 +143,7 @@ func TestDoTellsRequestsApartOrRejectsThem(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			cfg := dedupe.Config{Fingerprint: fingerprint.Config{Volatile: c.volatile}}
 			bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
-				_, err := dedupetest.Do(t.Context(), client, key, []byte(c.first), give(receipt{}, nil))
+				_, err := dedupetest.Do(t.Context(), client, key, []byte(c.first), returns(receipt{}, nil))
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -156,7 +156,7 @@ func TestDoTellsRequestsApartOrRejectsThem(t *testing.T) {
 	}
 }
 
-func TestDoBacksOffFromOneSecond(t *testing.T) {
+func TestDoBackoffStartsAtOneSecondAndDoubles(t *testing.T) {
 	t.Parallel()
 	bubble(t, dedupe.AtLeastOnce(), dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
 		for longest := time.Second; longest < 10*time.Minute; longest *= 2 {
@@ -196,7 +196,7 @@ func TestReplayedNumberIsExact(t *testing.T) {
 	pay := func(context.Context, *dedupe.Operation) (map[string]any, error) { return map[string]any{"id": id}, nil }
 	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
 		for range 2 {
-			if reply, err := dedupetest.Do(t.Context(), client, key, hundred, pay); err != nil ||
+			if reply, err := dedupetest.Do(t.Context(), client, key, body100, pay); err != nil ||
 				reply.Value["id"] != id {
 				t.Errorf("got %+v, %v; want %s", reply, err, id)
 			}
@@ -204,7 +204,7 @@ func TestReplayedNumberIsExact(t *testing.T) {
 	})
 }
 
-func TestDoTellsAReplayedFailure(t *testing.T) {
+func TestDoMarksReplayedFailureAsSkipped(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
 		for _, want := range []bool{false, true} {
@@ -220,9 +220,9 @@ func TestExhaustedMessageIsReplayedFromItsRecord(t *testing.T) {
 	t.Parallel()
 	bubble(t, dedupe.AtLeastOnce(), dedupe.Config{MaxAttempts: 1},
 		func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
-			fail := give(receipt{}, errors.New("boom"))
+			fail := returns(receipt{}, errors.New("boom"))
 			for i, id := range []string{"first", "first", "redriven"} {
-				reply, err := dedupetest.Do(t.Context(), client, key, hundred, fail, dedupe.MessageID(id))
+				reply, err := dedupetest.Do(t.Context(), client, key, body100, fail, dedupe.MessageID(id))
 				if reply.Skipped != (i == 1) || reply.Action != dedupe.ActionDeadLetter {
 					t.Errorf("call %d: got %+v, %v; want a dead letter, replayed only for the redelivery",
 						i, reply, err)

@@ -39,7 +39,7 @@ var (
 	wantOutcome = dedupetest.WantClaimOutcome
 )
 
-type payout = func(ctx context.Context, op *dedupe.Operation) (string, error)
+type handlerFunc = func(ctx context.Context, op *dedupe.Operation) (string, error)
 
 // A harness runs a client against a simulated provider and operator, using a fake clock.
 type harness struct {
@@ -112,7 +112,7 @@ func (w *harness) step(ctx context.Context, op *dedupe.Operation, name string) (
 
 // steps returns a handler that runs the named steps in order and returns their provider IDs. The handler stops at the
 // first error.
-func (w *harness) steps(names ...string) payout {
+func (w *harness) steps(names ...string) handlerFunc {
 	return func(ctx context.Context, op *dedupe.Operation) (string, error) {
 		var ids []string
 		for _, name := range names {
@@ -183,11 +183,11 @@ func (w *harness) crash() {
 }
 
 // deliver calls Do once and then sleeps long enough for the lease to expire and any lookup to become due.
-func (w *harness) deliver(h payout, opts ...dedupe.Option) (dedupe.Reply[string], error) {
+func (w *harness) deliver(h handlerFunc, opts ...dedupe.Option) (dedupe.Reply[string], error) {
 	ctx, kill := context.WithCancel(w.t.Context())
 	defer kill()
 	w.kill = kill
-	reply, err := dedupe.Do(ctx, w.client, key, hundred, w.recovery, h, opts...)
+	reply, err := dedupe.Do(ctx, w.client, key, body100, w.recovery, h, opts...)
 	w.faultyStore.SetPersistentFault(dedupetest.NoFault)
 	time.Sleep(10 * time.Minute)
 	return reply, err
@@ -196,7 +196,7 @@ func (w *harness) deliver(h payout, opts ...dedupe.Option) (dedupe.Reply[string]
 // finish redelivers the message until it is acked or dead-lettered. If the recovery has no lookup functions, the
 // simulated operator resolves unknown outcomes. That resets the attempt count, so to avoid looping forever, finish
 // gives up on a handler that has been rejected as misconfigured four times.
-func (w *harness) finish(h payout) dedupe.Reply[string] {
+func (w *harness) finish(h handlerFunc) dedupe.Reply[string] {
 	rejections := 0
 	for range 20 {
 		if rec := w.record(); rec.State == store.StateUnknown && w.policy.Lookups == nil {
@@ -229,9 +229,9 @@ func (w *harness) resolve(rec store.Record) {
 
 func (w *harness) record() store.Record { return w.faultyStore.Get(key) }
 
-// wantEnd checks the effects at the provider and the state of the record. The pseudo-state "listed" matches any record
+// wantFinal checks the effects at the provider and the state of the record. The pseudo-state "listed" matches any record
 // that needs attention.
-func (w *harness) wantEnd(effects, end string) {
+func (w *harness) wantFinal(effects, end string) {
 	w.t.Helper()
 	w.want("effects", &w.effects, effects)
 	rec := w.record()

@@ -8,7 +8,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outcome"
 )
 
-func TestLoggedTransitionNamesItsIncidents(t *testing.T) {
+func TestLoggedTransitionIncludesIncidentNames(t *testing.T) {
 	t.Parallel()
 	transition := dedupe.Transition{Incident: outcome.IncidentLeaseExpired | outcome.IncidentOutcomeUnknown}
 	const want = "incident=lease_expired, outcome_unknown"

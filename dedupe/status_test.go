@@ -23,7 +23,7 @@ func (w *harness) wantStatus(state dedupe.State, ids map[string]string) dedupe.S
 	return got
 }
 
-func TestStatusTellsTheStoryForTheWholeWindow(t *testing.T) {
+func TestStatusTracksOperationUntilWindowExpires(t *testing.T) {
 	t.Parallel()
 	labels := map[string]string{"amount": "12 €"}
 	forEachHarness(t, func(t *testing.T, w *harness) {
@@ -73,10 +73,10 @@ func TestStatusShowsDeclines(t *testing.T) {
 	})
 }
 
-func TestStatusHasNoDeclineReasonIfTheResultMustNotBeStored(t *testing.T) {
+func TestStatusOmitsDeclineReasonWithReplayNever(t *testing.T) {
 	t.Parallel()
 	forEachHarness(t, func(t *testing.T, w *harness) {
-		_, _ = dedupe.Do(t.Context(), w.client, key, hundred, w.recovery,
+		_, _ = dedupe.Do(t.Context(), w.client, key, body100, w.recovery,
 			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 				_, err := dedupetest.HandlerSucceedingDespiteDecline(ctx, op)
 				return dedupe.Result{Replay: store.ReplayNever}, err
@@ -87,7 +87,7 @@ func TestStatusHasNoDeclineReasonIfTheResultMustNotBeStored(t *testing.T) {
 	})
 }
 
-func TestStatusSaysFailedOnlyIfNothingHappened(t *testing.T) {
+func TestStatusIsFailedOnlyIfNothingTookEffect(t *testing.T) {
 	t.Parallel()
 	forEachHarness(t, func(_ *testing.T, w *harness) {
 		w.faults["pay"] = []string{"decline"}
@@ -144,7 +144,7 @@ func TestTerminatedOperationNeitherRunsNorCountsAsFailed(t *testing.T) {
 	}
 }
 
-func TestFailureOfANestedOperationIsNotTheOuterOnes(t *testing.T) {
+func TestNestedFailureIsNotReportedAsOuterFailure(t *testing.T) {
 	t.Parallel()
 	forEachHarness(t, func(t *testing.T, w *harness) {
 		declined := errors.New("declined")
@@ -164,7 +164,7 @@ func TestFailureOfANestedOperationIsNotTheOuterOnes(t *testing.T) {
 	})
 }
 
-func TestStatusAfterAnAllowedRetryIsDeclined(t *testing.T) {
+func TestStatusAgreesWithDoWhenAllowedRetryIsDeclined(t *testing.T) {
 	t.Parallel()
 	for first, want := range map[string]dedupe.State{"decline": dedupe.StateFailed, "timeout": dedupe.StateUnknown} {
 		forEachHarness(t, func(t *testing.T, w *harness) {
@@ -183,10 +183,10 @@ func TestStatusAfterAnAllowedRetryIsDeclined(t *testing.T) {
 	}
 }
 
-func TestStatusHasNoIDsOfAResultThatMustNotBeStored(t *testing.T) {
+func TestStatusOmitsProviderIDsWithReplayNever(t *testing.T) {
 	t.Parallel()
 	forEachHarness(t, func(t *testing.T, w *harness) {
-		_, err := dedupe.Do(t.Context(), w.client, key, hundred, w.recovery,
+		_, err := dedupe.Do(t.Context(), w.client, key, body100, w.recovery,
 			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 				token, err := w.step(ctx, op, "pay")
 				return dedupe.Result{Body: []byte(token), Replay: store.ReplayNever}, err
@@ -197,7 +197,7 @@ func TestStatusHasNoIDsOfAResultThatMustNotBeStored(t *testing.T) {
 	})
 }
 
-func TestStatusKeepsTheStateIfTheValueHasAnotherType(t *testing.T) {
+func TestStatusReturnsStateDespiteValueTypeMismatch(t *testing.T) {
 	t.Parallel()
 	forEachHarness(t, func(t *testing.T, w *harness) {
 		_, _ = w.deliver(w.steps("pay"))
@@ -211,7 +211,7 @@ func TestStatusKeepsTheStateIfTheValueHasAnotherType(t *testing.T) {
 	}, "SameKey")
 }
 
-func TestStatusReadsAKeyFromABody(t *testing.T) {
+func TestStatusAcceptsKeyWithSpecialCharacters(t *testing.T) {
 	t.Parallel()
 	forEachHarness(t, func(t *testing.T, w *harness) {
 		fromBody := dedupe.Key{Operation: "refund", ID: "ann@example.com,café 50%"}
@@ -224,7 +224,7 @@ func TestStatusReadsAKeyFromABody(t *testing.T) {
 
 // A worker rewrites these IDs before storing them. Looking one up unchanged could therefore report StateNotSeen for a
 // refund that was actually paid.
-func TestStatusRejectsAnIDThatAWorkerWouldRespell(t *testing.T) {
+func TestStatusRejectsIDThatAWorkerWouldRewrite(t *testing.T) {
 	t.Parallel()
 	forEachHarness(t, func(t *testing.T, w *harness) {
 		for _, id := range []string{"sale ", "order\t17", strings.Repeat("x", 256)} {

@@ -22,7 +22,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestMiddlewareStoresNo402WhileAStepIsInDoubt(t *testing.T) {
+func TestMiddlewareDoesNotReturn402WhileStepOutcomeIsUnknown(t *testing.T) {
 	t.Parallel()
 	forEachHarness(t, func(t *testing.T, w *harness) {
 		e, err := idemhttp.New(w.faultyStore, idemhttp.Config{
@@ -52,8 +52,8 @@ func TestMiddlewareStoresNo402WhileAStepIsInDoubt(t *testing.T) {
 	}, "SameKey")
 }
 
-// counting starts a server that counts the requests it receives.
-func counting(t *testing.T) (url string, requests *atomic.Int32) {
+// newCountingServer starts a server that counts the requests it receives.
+func newCountingServer(t *testing.T) (url string, requests *atomic.Int32) {
 	t.Helper()
 	requests = new(atomic.Int32)
 	s := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))
@@ -78,10 +78,10 @@ func postAll(ctx context.Context, urls ...string) error {
 	return nil
 }
 
-func TestRequestsBeyondTheFirstAreLogged(t *testing.T) {
+func TestExtraRequestsInAStepAreLogged(t *testing.T) {
 	t.Parallel()
-	bank, _ := counting(t)
-	spare, _ := counting(t)
+	bank, _ := newCountingServer(t)
+	spare, _ := newCountingServer(t)
 	for name, c := range map[string]struct {
 		readOnly, urls []string
 		want           string
@@ -93,7 +93,7 @@ func TestRequestsBeyondTheFirstAreLogged(t *testing.T) {
 		"a retry with ReadOnly":   {[]string{bank, bank}, nil, "twice: all its requests used provider.ReadOnly"},
 	} {
 		var log bytes.Buffer
-		once(t, &log, func(ctx context.Context, _ string) (string, error) {
+		runSingleStep(t, &log, func(ctx context.Context, _ string) (string, error) {
 			return "id", errors.Join(postAll(provider.ReadOnly(ctx), c.readOnly...), postAll(ctx, c.urls...))
 		})
 		if got := log.String(); !strings.Contains(got, c.want) || c.want == "" && strings.Contains(got, "WARN") {
@@ -102,22 +102,22 @@ func TestRequestsBeyondTheFirstAreLogged(t *testing.T) {
 	}
 }
 
-// remote is a record and blob store that makes an HTTP request for each call, as the AWS clients do.
-type remote struct {
+// remoteStore is a record and blob store that makes an HTTP request for each call, as the AWS clients do.
+type remoteStore struct {
 	store.Store
 	*dedupetest.MemoryBlobStore
 
 	url string
 }
 
-func (r remote) Load(ctx context.Context, k store.Key) (store.Record, error) {
+func (r remoteStore) Load(ctx context.Context, k store.Key) (store.Record, error) {
 	if err := postAll(ctx, r.url); err != nil {
 		return store.Record{}, err
 	}
 	return r.Store.Load(ctx, k)
 }
 
-func (r remote) CompareAndSwap(
+func (r remoteStore) CompareAndSwap(
 	ctx context.Context, k store.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
 	if err := postAll(ctx, r.url); err != nil {
@@ -126,13 +126,13 @@ func (r remote) CompareAndSwap(
 	return r.Store.CompareAndSwap(ctx, k, expect, next)
 }
 
-func (remote) CheckAtStartup(context.Context) error { return nil }
+func (remoteStore) CheckAtStartup(context.Context) error { return nil }
 
-func (r remote) Put(ctx context.Context, id string, data []byte, expires time.Time) error {
+func (r remoteStore) Put(ctx context.Context, id string, data []byte, expires time.Time) error {
 	return errors.Join(postAll(ctx, r.url), r.MemoryBlobStore.Put(ctx, id, data, expires))
 }
 
-func (r remote) Get(ctx context.Context, id string) ([]byte, error) {
+func (r remoteStore) Get(ctx context.Context, id string) ([]byte, error) {
 	if err := postAll(ctx, r.url); err != nil {
 		return nil, err
 	}
@@ -149,19 +149,19 @@ func (r remoteSender) Send(ctx context.Context, _ store.OutboxBatch) error {
 	return postAll(ctx, r.url)
 }
 
-func TestCallsOfAClientInsideAStepAreNeitherCountedNorStopped(t *testing.T) {
+func TestNestedClientRequestsAreNeitherCountedNorBlocked(t *testing.T) {
 	t.Parallel()
-	url, _ := counting(t)
-	aws := remote{newMapStore(), dedupetest.NewMemoryBlobStore(), url}
+	url, _ := newCountingServer(t)
+	aws := remoteStore{newMapStore(), dedupetest.NewMemoryBlobStore(), url}
 	client := newClient(t, aws, dedupe.AtMostOnce(), dedupe.Config{
 		Sender:  remoteSender{url},
 		Results: dedupetest.NewResultStorage(t, results.Config{Blobs: aws}),
 		Observe: func(ctx context.Context, _ dedupe.Transition) { _ = postAll(ctx, url) },
 	})
 	large := dedupetest.IncompressibleText(500 << 10)
-	rec := once(t, new(bytes.Buffer), func(ctx context.Context, _ string) (string, error) {
+	rec := runSingleStep(t, new(bytes.Buffer), func(ctx context.Context, _ string) (string, error) {
 		for range 2 { // The second call is a replay.
-			reply, err := dedupe.Do(ctx, client, key, hundred, dedupe.AtMostOnce(),
+			reply, err := dedupe.Do(ctx, client, key, body100, dedupe.AtMostOnce(),
 				func(ctx context.Context, op *dedupe.Operation) (string, error) {
 					return large, outbox.Send(ctx, op, dedupe.OutboxMessage{To: "mail", Body: []byte("{}")})
 				})
@@ -196,10 +196,10 @@ func TestRequestBelongsToTheInnermostStep(t *testing.T) {
 		inner    func(context.Context, *dedupe.Operation, string) (string, error)
 		requests int32
 	}{"two inner steps": {inSteps, 2}, "an inner handler without steps": {withoutSteps, 1}} {
-		url, requests := counting(t)
+		url, requests := newCountingServer(t)
 		client := newClient(t, newMapStore(), dedupe.AtMostOnce(), dedupe.Config{})
-		rec := once(t, new(bytes.Buffer), func(ctx context.Context, _ string) (string, error) {
-			_, _ = dedupe.Do(ctx, client, key, hundred, dedupe.AtMostOnce(),
+		rec := runSingleStep(t, new(bytes.Buffer), func(ctx context.Context, _ string) (string, error) {
+			_, _ = dedupe.Do(ctx, client, key, body100, dedupe.AtMostOnce(),
 				func(ctx context.Context, op *dedupe.Operation) (string, error) { return c.inner(ctx, op, url) })
 			return "", dedupe.NotCommitted(errors.New("untrue after the inner requests"))
 		})
@@ -210,10 +210,10 @@ func TestRequestBelongsToTheInnermostStep(t *testing.T) {
 	}
 }
 
-func once(t *testing.T, log *bytes.Buffer, effect func(context.Context, string) (string, error)) store.Record {
+func runSingleStep(t *testing.T, log *bytes.Buffer, effect func(context.Context, string) (string, error)) store.Record {
 	reg := newMapStore()
 	client := newClient(t, reg, dedupe.AtMostOnce(), dedupe.Config{Logger: slog.New(slog.NewTextHandler(log, nil))})
-	_, _ = dedupe.Do(t.Context(), client, key, hundred, dedupe.AtMostOnce(),
+	_, _ = dedupe.Do(t.Context(), client, key, body100, dedupe.AtMostOnce(),
 		func(ctx context.Context, op *dedupe.Operation) (string, error) {
 			return dedupe.Step(ctx, op, "pay", effect)
 		})

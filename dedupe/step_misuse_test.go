@@ -14,7 +14,7 @@ import (
 )
 
 // ignoringErrors returns a handler that runs the named steps and reports success even if they fail.
-func ignoringErrors(w *harness, names ...string) payout {
+func ignoringErrors(w *harness, names ...string) handlerFunc {
 	return func(ctx context.Context, op *dedupe.Operation) (string, error) {
 		for _, name := range names {
 			_, _ = w.step(ctx, op, name)
@@ -43,7 +43,7 @@ func TestMisuseIsRejectedBeforeTheEffectAndCannotBeSwallowed(t *testing.T) {
 				wantMisuse(t, err, advice)
 				w.finish(ignoringErrors(w, c.steps...))
 				w.wantRequests(strings.Join(c.effects, " "))
-				w.wantEnd(strings.Join(c.effects, " "), "listed")
+				w.wantFinal(strings.Join(c.effects, " "), "listed")
 			})
 		})
 	}
@@ -54,7 +54,7 @@ func TestStepWithoutALookupIsRejected(t *testing.T) {
 	forEachHarness(t, func(t *testing.T, w *harness) {
 		_, err := w.deliver(ignoringErrors(w, "mail", "pay"))
 		wantMisuse(t, err, "mail has no lookup function")
-		w.wantEnd("", "listed")
+		w.wantFinal("", "listed")
 	}, "Lookup", "Void")
 }
 
@@ -85,7 +85,7 @@ func TestRenamedOrMovedStepIsRejected(t *testing.T) {
 					t.Errorf("got reason %q, want advice to revert the handler", rec.Reason)
 				}
 				w.finish(w.steps("reserve", "pay"))
-				w.wantEnd("reserve pay", "completed")
+				w.wantFinal("reserve pay", "completed")
 			})
 		})
 	}

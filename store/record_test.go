@@ -40,7 +40,7 @@ func TestInvalidUnknownEffectNeverReadsAsSafe(t *testing.T) {
 }
 
 // A record without a fingerprint matches any request.
-func TestOnlyAnImportedRecordLacksItsFingerprint(t *testing.T) {
+func TestOnlyImportedRecordsMayOmitFingerprint(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		rec    store.Record

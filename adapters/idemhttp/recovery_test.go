@@ -39,7 +39,7 @@ func TestSlowHandlerKeepsItsClaim(t *testing.T) {
 	})
 }
 
-func TestWaitIsBounded(t *testing.T) {
+func TestDuplicateWaitIsBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, memstore.New(), func(c *idemhttp.Config) { c.DuplicateWait = time.Second })
@@ -103,7 +103,7 @@ func (h *harness) reconcile(recovery dedupe.Recovery) {
 	}
 }
 
-func TestOperatorsResolutionReachesTheClient(t *testing.T) {
+func TestOperatorResolutionIsReturnedToClient(t *testing.T) {
 	t.Parallel()
 	for want, resolution := range map[string]rules.Resolve{
 		"202 replayed":                      {To: store.StateCompleted, Result: &dedupe.Result{Status: 202}},
@@ -111,15 +111,15 @@ func TestOperatorsResolutionReachesTheClient(t *testing.T) {
 		"500 operation_terminated replayed": {To: store.StateTerminated, Reason: "a secret"},
 	} {
 		h := newHarness(t, memstore.New())
-		h.typed(nil, dedupe.Unknown(errDown))
+		h.serveJSON(nil, dedupe.Unknown(errDown))
 		h.PostAndWantResponse(pending)
-		h.decide(resolution)
+		h.resolveAsOperator(resolution)
 		h.PostAndWantResponse(want)
 	}
 }
 
-// decide applies an operator's resolution to the default request's record.
-func (h *harness) decide(resolution rules.Resolve) {
+// resolveAsOperator applies an operator's resolution to the default request's record.
+func (h *harness) resolveAsOperator(resolution rules.Resolve) {
 	resolution.Operator = "ann"
 	rec := dedupetest.LoadRecord(h.T.Context(), h.Middleware.Dedupe(), h.DefaultRequestKey())
 	if _, err := dedupetest.EngineOf(h.Middleware.Dedupe()).ApplyEvent(h.T.Context(), rec, resolution); err != nil {
@@ -127,19 +127,19 @@ func (h *harness) decide(resolution rules.Resolve) {
 	}
 }
 
-func TestOperatorAllowsARetryOfARequestThatUsedUpItsAttempts(t *testing.T) {
+func TestOperatorCanAllowRetryAfterAttemptsAreExhausted(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, memstore.New(), func(c *idemhttp.Config) { c.Dedupe.MaxAttempts = 1 })
-	h.typed(nil, dedupe.Unknown(errDown))
+	h.serveJSON(nil, dedupe.Unknown(errDown))
 	h.PostAndWantResponse(pending)
 	h.WantStateAndRuns(store.StateUnknown, 1)
-	h.decide(rules.Resolve{To: store.StateRetryable})
-	h.typed("ch_1", nil)
+	h.resolveAsOperator(rules.Resolve{To: store.StateRetryable})
+	h.serveJSON("ch_1", nil)
 	h.PostAndWantResponse("201")
 	h.PostAndWantResponse("201 replayed")
 }
 
-func TestRequestThatFindsTheAttemptsUsedUpGetsA503(t *testing.T) {
+func TestExhaustedAttemptsReturn503(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, memstore.New(), func(c *idemhttp.Config) { c.Dedupe.MaxAttempts = 2 }).under(lookupRecovery())
 	h.ServeInProcess(h.ProtectedHandler(charge, say(503, "")))
@@ -153,7 +153,7 @@ func TestRequestThatFindsTheAttemptsUsedUpGetsA503(t *testing.T) {
 	h.PostAndWantResponse("201")
 }
 
-func TestStatusesInTheOtherModes(t *testing.T) {
+func TestErrorStatusesUnderAtLeastOnceAndAtMostOnce(t *testing.T) {
 	t.Parallel()
 	for after500, recovery := range map[string]dedupe.Recovery{
 		"500 retry": dedupe.AtLeastOnce(), "500": dedupe.AtMostOnce(),
@@ -188,14 +188,14 @@ func TestSuccessWaitsForTheOutboxMessages(t *testing.T) {
 	}
 }
 
-// A pickyStore rejects every record whose result has a body.
-type pickyStore struct {
+// A bodyRejectingStore rejects every record whose result has a body.
+type bodyRejectingStore struct {
 	store.Store
 
 	rejection error
 }
 
-func (s pickyStore) CompareAndSwap(
+func (s bodyRejectingStore) CompareAndSwap(
 	ctx context.Context, k dedupe.Key, e store.Precondition, r store.Record,
 ) (store.Record, error) {
 	if r.Result != nil && len(r.Result.Body) > 0 {
@@ -206,7 +206,7 @@ func (s pickyStore) CompareAndSwap(
 
 func TestFailureIsRecordedEvenIfItsResponseDoesNotFit(t *testing.T) {
 	t.Parallel()
-	h := newHarness(t, pickyStore{memstore.New(), store.ErrTooLarge})
+	h := newHarness(t, bodyRejectingStore{memstore.New(), store.ErrTooLarge})
 	h.ServeInProcess(h.ProtectedHandler(say(402, "declined")))
 	h.PostAndWantResponse("402")
 	h.PostAndWantResponse("402 operation_failed replayed")
@@ -217,7 +217,7 @@ func TestArchivedFailureWithoutAStatusIsStillRejected(t *testing.T) {
 	t.Parallel()
 	records := memstore.New()
 	h := newHarness(t, records)
-	h.typed(nil, dedupe.Permanent(errDown))
+	h.serveJSON(nil, dedupe.Permanent(errDown))
 	h.PostAndWantResponse("422 operation_failed")
 	rec, err := records.Load(t.Context(), h.DefaultRequestKey())
 	if err != nil {
@@ -231,9 +231,9 @@ func TestArchivedFailureWithoutAStatusIsStillRejected(t *testing.T) {
 	h.PostAndWantResponse("422 operation_failed replayed")
 }
 
-func TestRejectedTransactionHidesTheHandlersSuccess(t *testing.T) {
+func TestRejectedTransactionOverridesSuccessResponse(t *testing.T) {
 	t.Parallel()
-	h := newHarness(t, pickyStore{memstore.New(), store.ErrRejected})
+	h := newHarness(t, bodyRejectingStore{memstore.New(), store.ErrRejected})
 	h.ServeInProcess(h.ProtectedHandler(say(201, receipt)))
 	h.PostAndWantResponse("500 handler_failed retry")
 	h.ServeInProcess(h.ProtectedHandler(say(201, receipt), func(_ http.ResponseWriter, r *http.Request) {
@@ -242,7 +242,7 @@ func TestRejectedTransactionHidesTheHandlersSuccess(t *testing.T) {
 	h.PostAndWantResponse("422 operation_failed")
 }
 
-func TestRouteThatCompletesWithoutAStepIsWarnedOf(t *testing.T) {
+func TestCompletingWithoutAStepLogsWarning(t *testing.T) {
 	t.Parallel()
 	const warning = "completed without a step"
 	for name, c := range map[string]struct {
@@ -277,7 +277,7 @@ func lookupRecovery() dedupe.Recovery {
 }
 
 // After a rollback to a version without steps, the old handler would ignore the recorded step and charge again.
-func TestRouteThatNeedsNoStepsIsRejectedOverStartedSteps(t *testing.T) {
+func TestSteplessRouteCannotResumeOperationWithSteps(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, memstore.New()).under(lookupRecovery())
 	h.ServeInProcess(h.ProtectedHandler(charge, idemhttptest.StepHandler("ship", dedupe.NotCommitted(errDown)),

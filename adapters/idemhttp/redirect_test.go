@@ -34,7 +34,7 @@ func TestKeyFollowsARedirect(t *testing.T) {
 // noBody removes the request body. The test client cannot resend a body, so it would not follow redirects otherwise.
 func noBody(r *http.Request) { r.Body = http.NoBody }
 
-func TestRedirectAdmitsNoOtherRequestAfterAPossibleEffect(t *testing.T) {
+func TestRedirectAfterPossibleEffectStillRejectsKeyReuse(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, memstore.New()).under(dedupe.AtLeastOnce())
 	h.ServeInProcess(h.ProtectedHandler(say(500, "")))
@@ -97,7 +97,7 @@ func TestKeyFollowsARedirectUnderNewFingerprintSettings(t *testing.T) {
 
 // A router's trailing-slash redirect is indistinguishable from a handler that creates a parcel and then redirects to
 // the list of parcels.
-func TestRedirectThatMayBeARoutersIsLoggedAndNeverRunsAgain(t *testing.T) {
+func TestSuspectedRouterRedirectIsLoggedAndReplayed(t *testing.T) {
 	t.Parallel()
 	for location, wantAdvice := range map[string]bool{
 		"/parcels": true, "//shop.test/Parcels?page=1": true, "/parcels/5": false, "/parcels/": false,

@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-func TestSpellingsOfAKey(t *testing.T) {
+func TestKeyHeaderParsing(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, memstore.New(), func(c *idemhttp.Config) { c.KeyCharacters = `\` })
 	h.ServeInProcess(h.ProtectedHandler(say(200, "")))
@@ -54,7 +54,7 @@ func TestFingerprintCoversMethodPathQueryAndBody(t *testing.T) {
 	}
 }
 
-func TestOtherBodiesAreComparedByTheirBytes(t *testing.T) {
+func TestUnstructuredBodiesAreComparedByteForByte(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, memstore.New())
 	h.ServeInProcess(h.ProtectedHandler(func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) }))
@@ -67,7 +67,7 @@ func TestOtherBodiesAreComparedByTheirBytes(t *testing.T) {
 	h.PostAndWantResponse("422 idempotency_key_reuse", body(""))
 }
 
-func TestBrokenUploadsClaimNothing(t *testing.T) {
+func TestFailedUploadsDoNotClaimKey(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, memstore.New())
 	h.ServeInProcess(h.ProtectedHandler())
@@ -94,7 +94,7 @@ func TestConsumedBodyOfUnknownLengthIsRejected(t *testing.T) {
 
 // Proxies retry PUT and DELETE requests automatically. If the middleware generated a key for requests without one, each
 // retry would get a different key and pay again.
-func TestEveryMethodThatChangesSomethingNeedsAKey(t *testing.T) {
+func TestMutatingMethodsRequireAKey(t *testing.T) {
 	t.Parallel()
 	r := newHarness(t, memstore.New())
 	typed := idemhttp.JSON(r.Middleware, "typed", r.Recovery, 200, r.pay)
@@ -122,7 +122,7 @@ func TestReadWithoutAKeyBypassesTheStore(t *testing.T) {
 }
 
 // New requires either Tenant or SingleTenant, so that tenant scoping cannot be left out by accident.
-func TestNewNamesEveryWrongSetting(t *testing.T) {
+func TestNewReportsEveryInvalidSetting(t *testing.T) {
 	t.Parallel()
 	_, err := idemhttp.New(nil, idemhttp.Config{DuplicateWait: -1, MaxBodyBytes: -1})
 	for _, want := range []string{"SingleTenant", "DuplicateWait", "MaxBodyBytes", "store is nil"} {
@@ -217,7 +217,7 @@ func TestMultipartIsComparedByItsParts(t *testing.T) {
 }
 
 // Field order matters in a list: Rails assigns the amount to Ann or to Bob, depending on whose name it follows.
-func TestFieldsOfAListKeepTheirOrder(t *testing.T) {
+func TestOrderOfListFieldsAffectsFingerprint(t *testing.T) {
 	t.Parallel()
 	const ann, bob, cents = "p[][to]=ann&", "p[][to]=bob&", "p%5B%5D[cents]=900&"
 	h, form := newHarness(t, memstore.New()), header("Content-Type", "application/x-www-form-urlencoded")
@@ -232,7 +232,7 @@ func TestFieldsOfAListKeepTheirOrder(t *testing.T) {
 	h.PostAndWantResponse(reuse, key("parts"), upload("p[][to] f ann", "p[][to] f bob", "p[][cents] f 900"))
 }
 
-func TestMultipartOfAnyShapeIsADuplicateOfItself(t *testing.T) {
+func TestMultipartBoundaryDoesNotAffectFingerprint(t *testing.T) {
 	t.Parallel()
 	const batch = "--@\r\nContent-Type: multipart/mixed; boundary=in-@\r\n\r\n" +
 		"--in-@\r\n\r\ncents=1\r\n--in-@--\r\n--@--\r\n"
@@ -297,7 +297,7 @@ func TestOldRequestIsReplayedUntilItsRecordExpires(t *testing.T) {
 	})
 }
 
-func TestOldRequestGoesOnWithItsPartialRecord(t *testing.T) {
+func TestOldRequestResumesPartiallyCompletedOperation(t *testing.T) {
 	t.Parallel()
 	forRequestAndWebhook(t, func(h *harness, madeAt func(time.Time) edit) {
 		dated := madeAt(time.Now())
@@ -313,7 +313,7 @@ func TestOldRequestGoesOnWithItsPartialRecord(t *testing.T) {
 	})
 }
 
-func TestHeaderHasANarrowAlphabetUnlessItIsWidened(t *testing.T) {
+func TestKeyCharactersExtendsAllowedCharacterSet(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, memstore.New(), func(c *idemhttp.Config) { c.KeyCharacters = "/" })
 	h.ServeInProcess(h.ProtectedHandler(say(200, "")))

@@ -16,7 +16,7 @@ import (
 // A customer tops up a wallet every 30 days and always uses the same key. If the record expired while the provider
 // still remembered the key, the provider would replay the old charge, and the handler would credit the wallet without
 // collecting any money.
-func TestReusedKeyNeverBuysTwiceForOneCharge(t *testing.T) {
+func TestReusedKeyNeverCreditsTwiceForOneCharge(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
 	perStep := reconcile.Lookup(time.Minute, reconcile.SameKey("reserve", day), reconcile.SameKey("charge", 45*day),

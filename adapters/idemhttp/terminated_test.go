@@ -38,8 +38,8 @@ func TestTerminationReplacesAStoredDecline(t *testing.T) {
 	h.WantStateAndRuns(store.StateTerminated, 1)
 }
 
-// terminateMeanwhile terminates the running request's operation, as an operator could after its lease has expired.
-func (h *harness) terminateMeanwhile(http.ResponseWriter, *http.Request) {
+// terminateMidRequest terminates the running request's operation, as an operator could after its lease has expired.
+func (h *harness) terminateMidRequest(http.ResponseWriter, *http.Request) {
 	rec := dedupetest.LoadRecord(h.T.Context(), h.Middleware.Dedupe(), h.DefaultRequestKey())
 	decision := rules.Resolve{To: store.StateTerminated, Operator: "ann", NewOwner: "ann"}
 	d := dedupetest.EngineOf(h.Middleware.Dedupe()).Rules().Apply(&rec, decision,
@@ -71,7 +71,7 @@ func TestTerminationWhileTheHandlerRuns(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h := newHarness(t, memstore.New())
-				h.ServeInProcess(h.ProtectedHandler(c.step, h.terminateMeanwhile, say(c.status, "")))
+				h.ServeInProcess(h.ProtectedHandler(c.step, h.terminateMidRequest, say(c.status, "")))
 				h.PostAndWantResponse(c.first)
 				h.PostAndWantResponse(c.replay + " replayed")
 				h.WantStateAndRuns(c.state, 1)
@@ -81,17 +81,17 @@ func TestTerminationWhileTheHandlerRuns(t *testing.T) {
 }
 
 // The first response is not marked as a replay, so only its body can tell the client not to retry.
-func TestClientNeitherRetriesATerminatedOperationNorTakesItForAFailure(t *testing.T) {
+func TestClientReportsTerminatedOperationAsUnknownWithoutRetry(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, memstore.New())
-		route, requests := h.ProtectedHandler(h.terminateMeanwhile, say(402, "")), 0
+		route, requests := h.ProtectedHandler(h.terminateMidRequest, say(402, "")), 0
 		h.ServeInProcess(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 			requests++
 			route.ServeHTTP(w, req)
 		}))
 		for calls := 1; calls <= 2; calls++ {
-			h.wantClientInDoubt()
+			h.wantClientErrUnknown()
 			if requests != calls {
 				t.Errorf("got %d requests for %d calls, want no retry", requests, calls)
 			}

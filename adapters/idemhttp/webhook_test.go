@@ -57,7 +57,7 @@ func deliver(t *testing.T, webhook *idemhttp.WebhookConfig, lines ...string) (st
 	return strings.TrimSpace(statuses), runs
 }
 
-func TestWebhookRunsOnceAlthoughItsRedeliveriesDiffer(t *testing.T) {
+func TestWebhookRunsOnceEvenIfRedeliveriesDiffer(t *testing.T) {
 	t.Parallel()
 	got, runs := deliver(t, &idemhttp.WebhookConfig{Verify: signed, Key: idemhttp.KeyField("/id"), CreatedAt: justNow},
 		`POST bad {"id":"evt 1"}`, // A forged request must not use up the key.
@@ -73,7 +73,7 @@ func TestWebhookRunsOnceAlthoughItsRedeliveriesDiffer(t *testing.T) {
 	}
 }
 
-func TestWebhookComparesWhatTheApplicationChooses(t *testing.T) {
+func TestWebhookUsesCustomFingerprintInput(t *testing.T) {
 	t.Parallel()
 	got, runs := deliver(t, &idemhttp.WebhookConfig{
 		Verify:    signed,
@@ -88,7 +88,7 @@ func TestWebhookComparesWhatTheApplicationChooses(t *testing.T) {
 	}
 }
 
-func TestWebhookNeedsASignatureCheckAKeyAndATime(t *testing.T) {
+func TestWebhookRequiresVerifyKeyAndCreatedAt(t *testing.T) {
 	t.Parallel()
 	_, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true, Webhook: &idemhttp.WebhookConfig{}})
 	for _, want := range []string{"Webhook.Verify", "Webhook.Key", "Webhook.CreatedAt"} {
@@ -98,7 +98,7 @@ func TestWebhookNeedsASignatureCheckAKeyAndATime(t *testing.T) {
 	}
 }
 
-func TestWebhookThatIsSentAgainAfterTheWindowDoesNotRunAgain(t *testing.T) {
+func TestWebhookRedeliveredAfterWindowDoesNotRunAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const window = 7 * 24 * time.Hour
@@ -131,7 +131,7 @@ func TestWebhookThatIsSentAgainAfterTheWindowDoesNotRunAgain(t *testing.T) {
 	})
 }
 
-func TestWebhookWithoutAReadableTimeDoesNotRun(t *testing.T) {
+func TestWebhookWithoutValidTimestampIsRejected(t *testing.T) {
 	t.Parallel()
 	for name, createdAt := range map[string]func(*http.Request, []byte) (time.Time, error){
 		"zero time": func(*http.Request, []byte) (time.Time, error) { return time.Time{}, nil },
@@ -145,7 +145,7 @@ func TestWebhookWithoutAReadableTimeDoesNotRun(t *testing.T) {
 }
 
 // Some webhook senders never redeliver an event after a 4xx, so a temporary failure must result in a 5xx.
-func TestEachFunctionOfAWebhookCanAskForARetry(t *testing.T) {
+func TestEveryWebhookCallbackCanRequestRetry(t *testing.T) {
 	t.Parallel()
 	failIn := func(name string, body []byte) error {
 		if string(body) == name {
@@ -167,7 +167,7 @@ func TestEachFunctionOfAWebhookCanAskForARetry(t *testing.T) {
 }
 
 // Webhook providers' SDKs take an *http.Request and read the body themselves.
-func TestEachFunctionOfAWebhookCanReadTheBody(t *testing.T) {
+func TestEveryWebhookCallbackCanReadBody(t *testing.T) {
 	t.Parallel()
 	const form = "account=a&id=7"
 	read := func(r *http.Request) error {
@@ -199,7 +199,7 @@ func TestEachFunctionOfAWebhookCanReadTheBody(t *testing.T) {
 	}
 }
 
-func TestWebhookFromMoreThanADayAheadIsRejected(t *testing.T) {
+func TestWebhookDatedOverADayInTheFutureIsRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		for created, want := range map[time.Time]string{
@@ -229,8 +229,8 @@ func newWebhookHarness(t *testing.T, recovery dedupe.Recovery) *harness {
 	}).under(recovery)
 }
 
-// returning serves a JSON handler that returns err and a result with the given status.
-func (h *harness) returning(status int, err error) {
+// serveResult serves a JSON handler that returns err and a result with the given status.
+func (h *harness) serveResult(status int, err error) {
 	handle := func(context.Context, *dedupe.Operation, order) (dedupe.Result, error) {
 		h.Runs.Add(1)
 		return dedupe.Result{Status: status}, err
@@ -238,7 +238,7 @@ func (h *harness) returning(status int, err error) {
 	h.ServeInProcess(idemhttp.JSON(h.Middleware, "pay", h.Recovery, 201, handle))
 }
 
-func TestRejectedWebhookRunsWhenItIsSentAgain(t *testing.T) {
+func TestRejectedWebhookRunsOnRedelivery(t *testing.T) {
 	t.Parallel()
 	for _, recovery := range []dedupe.Recovery{dedupe.AtLeastOnce(), dedupetest.RecoveryWithoutLookups()} {
 		for _, status := range []int{400, 402, 404, 409, 410, 422} {
@@ -257,7 +257,7 @@ func TestRejectedWebhookRunsWhenItIsSentAgain(t *testing.T) {
 }
 
 // Many handlers respond with 400 to any error, even one that occurs after the side effect.
-func TestWebhookWithoutStepsRunsAtMostOnceAlthoughItIsRejected(t *testing.T) {
+func TestWebhookWithoutStepsRunsAtMostOnceEvenIfRejected(t *testing.T) {
 	t.Parallel()
 	for _, status := range []int{400, 402, 409, 410, 422} {
 		h := newWebhookHarness(t, dedupe.AtMostOnce())
@@ -269,7 +269,7 @@ func TestWebhookWithoutStepsRunsAtMostOnceAlthoughItIsRejected(t *testing.T) {
 }
 
 // An event can arrive before the order that it refers to. The handler then rejects it without running any step.
-func TestWebhookUnderAtMostOnceCanAskForALaterDelivery(t *testing.T) {
+func TestAtMostOnceWebhookCanRequestRedelivery(t *testing.T) {
 	t.Parallel()
 	h := newWebhookHarness(t, dedupe.AtMostOnce())
 	h.ServeInProcess(h.ProtectedHandler(say(http.StatusTooEarly, "the order is not here yet")))
@@ -278,7 +278,7 @@ func TestWebhookUnderAtMostOnceCanAskForALaterDelivery(t *testing.T) {
 	h.PostAndWantResponse("201")
 }
 
-func TestWebhookThatAFunctionRejectsRunsWhenItIsSentAgain(t *testing.T) {
+func TestWebhookRejectedByJSONHandlerRunsOnRedelivery(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		status int
@@ -290,36 +290,36 @@ func TestWebhookThatAFunctionRejectsRunsWhenItIsSentAgain(t *testing.T) {
 		{503, nil, "503 retry"},
 	} {
 		h := newWebhookHarness(t, dedupe.AtLeastOnce())
-		h.returning(c.status, c.err)
+		h.serveResult(c.status, c.err)
 		h.PostAndWantResponse(c.want)
-		h.returning(0, nil)
+		h.serveResult(0, nil)
 		h.PostAndWantResponse("201")
 		h.WantStateAndRuns(store.StateCompleted, 2)
 	}
 }
 
-func TestWebhookThatNoLongerFitsItsTypeRunsOnceItFitsAgain(t *testing.T) {
+func TestUndecodableWebhookRunsAfterBodyTypeIsFixed(t *testing.T) {
 	t.Parallel()
 	h := newWebhookHarness(t, dedupe.AtLeastOnce())
-	h.returning(409, nil)
+	h.serveResult(409, nil)
 	h.PostAndWantResponse("409")
 	stricter := func(context.Context, *dedupe.Operation, struct{ Cents string }) (int, error) { panic("ran") }
 	h.ServeInProcess(idemhttp.JSON(h.Middleware, "pay", h.Recovery, 201, stricter))
 	h.PostAndWantResponse("400 body_malformed")
-	h.returning(0, nil)
+	h.serveResult(0, nil)
 	h.PostAndWantResponse("201")
 }
 
-func TestPermanentErrorEndsAWebhook(t *testing.T) {
+func TestWebhookIsNotRetriedAfterPermanentError(t *testing.T) {
 	t.Parallel()
 	h := newWebhookHarness(t, dedupe.AtLeastOnce())
-	h.returning(0, dedupe.Permanent(errDown))
+	h.serveResult(0, dedupe.Permanent(errDown))
 	h.PostAndWantResponse("422 operation_failed")
 	h.PostAndWantResponse("422 operation_failed replayed")
 	h.WantStateAndRuns(store.StateFailed, 1)
 }
 
-func TestWebhookThatIsRejectedAfterAStepDoesNotRepeatTheStep(t *testing.T) {
+func TestRejectedWebhookDoesNotRepeatCompletedStep(t *testing.T) {
 	t.Parallel()
 	for mode, recovery := range dedupetest.RecoveryByMode {
 		h, shipped := newWebhookHarness(t, recovery), 0
@@ -341,7 +341,7 @@ func TestWebhookThatIsRejectedAfterAStepDoesNotRepeatTheStep(t *testing.T) {
 	}
 }
 
-func TestWebhookThatIsRejectedAfterADeclinedStepCanStillSucceed(t *testing.T) {
+func TestWebhookCanSucceedAfterDeclinedStep(t *testing.T) {
 	t.Parallel()
 	for _, recovery := range dedupetest.RecoveryByMode {
 		h := newWebhookHarness(t, recovery)
@@ -352,7 +352,7 @@ func TestWebhookThatIsRejectedAfterADeclinedStepCanStillSucceed(t *testing.T) {
 	}
 }
 
-func TestWebhooksRejectionDoesNotResolveAnUnknownOutcome(t *testing.T) {
+func TestWebhookRejectionDoesNotResolveUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	h := newWebhookHarness(t, dedupe.AtMostOnce())
 	h.ServeInProcess(h.ProtectedHandler(loseResponse, say(409, "")))
@@ -362,7 +362,7 @@ func TestWebhooksRejectionDoesNotResolveAnUnknownOutcome(t *testing.T) {
 
 	for _, doubt := range []error{dedupe.Unknown(errDown), context.DeadlineExceeded} {
 		h = newWebhookHarness(t, dedupe.AtMostOnce())
-		h.returning(0, errors.Join(doubt, idemhttp.Fail(409, "no_order", "")))
+		h.serveResult(0, errors.Join(doubt, idemhttp.Fail(409, "no_order", "")))
 		h.PostAndWantResponse(pending)
 		h.PostAndWantResponse(pending)
 		h.WantStateAndRuns(store.StateUnknown, 1)
@@ -370,7 +370,7 @@ func TestWebhooksRejectionDoesNotResolveAnUnknownOutcome(t *testing.T) {
 }
 
 // A redirect is ambiguous: it may lead to a receipt because the work was done, or to a login page because it was not.
-func TestRedirectedWebhookIsLeftToAnOperator(t *testing.T) {
+func TestRedirectedWebhookNeedsAttention(t *testing.T) {
 	t.Parallel()
 	for _, recovery := range dedupetest.RecoveryByMode {
 		for _, status := range []int{301, 302, 303} {
@@ -385,7 +385,7 @@ func TestRedirectedWebhookIsLeftToAnOperator(t *testing.T) {
 	}
 }
 
-func TestWebhooksHandlerThatJustReturnsRunsOnce(t *testing.T) {
+func TestWebhookHandlerThatWritesNoResponseRunsOnce(t *testing.T) {
 	t.Parallel()
 	h := newWebhookHarness(t, dedupe.AtLeastOnce())
 	h.ServeInProcess(h.ProtectedHandler())
@@ -396,7 +396,7 @@ func TestWebhooksHandlerThatJustReturnsRunsOnce(t *testing.T) {
 }
 
 // Losing the lease cancels the handler's downstream call, and many handlers respond to any failed call with a 4xx.
-func TestWebhooksRejectionAfterALostLeaseProvesNothing(t *testing.T) {
+func TestWebhookRejectionAfterLostLeaseLeavesOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	for _, err := range []error{nil, idemhttp.Fail(400, "not_paid", "")} {
 		synctest.Test(t, func(t *testing.T) {

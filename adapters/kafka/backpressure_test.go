@@ -21,8 +21,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// hot produces n records to a partition, spread over the given number of record keys.
-func (x *team) hot(partition int32, n, keys int) {
+// produceKeyed produces n records to a partition, spread over the given number of record keys.
+func (x *fixture) produceKeyed(partition int32, n, keys int) {
 	all := make([]*kgo.Record, n)
 	for i := range all {
 		all[i] = job(fmt.Sprintf("hot%d", i%keys), fmt.Sprintf("p%d-%d", partition, i), partition)
@@ -30,8 +30,8 @@ func (x *team) hot(partition int32, n, keys int) {
 	x.produce(all...)
 }
 
-// first blocks until free is closed, limit elapses, or ctx is done. It returns ctx.Err().
-func first(ctx context.Context, free <-chan struct{}, limit time.Duration) error {
+// blockUntil blocks until free is closed, limit elapses, or ctx is done. It returns ctx.Err().
+func blockUntil(ctx context.Context, free <-chan struct{}, limit time.Duration) error {
 	select {
 	case <-free:
 	case <-time.After(limit):
@@ -40,8 +40,8 @@ func first(ctx context.Context, free <-chan struct{}, limit time.Duration) error
 	return ctx.Err()
 }
 
-// later returns a RetryAfter error until free is closed.
-func later(_ context.Context, free <-chan struct{}) error {
+// failUntil returns a RetryAfter error until free is closed.
+func failUntil(_ context.Context, free <-chan struct{}) error {
 	select {
 	case <-free:
 		return nil
@@ -60,18 +60,18 @@ func TestCongestedPartitionsLeaveMemoryForOthers(t *testing.T) {
 		stuck func(ctx context.Context, free <-chan struct{}) error
 	}{
 		"long-running handler": {
-			1, func(ctx context.Context, free <-chan struct{}) error { return first(ctx, free, time.Hour) },
+			1, func(ctx context.Context, free <-chan struct{}) error { return blockUntil(ctx, free, time.Hour) },
 		},
 		"slow handlers on one key": {
-			1, func(ctx context.Context, free <-chan struct{}) error { return first(ctx, free, 4*time.Second) },
+			1, func(ctx context.Context, free <-chan struct{}) error { return blockUntil(ctx, free, 4*time.Second) },
 		},
-		"one key awaiting a retry":   {1, later},
-		"many keys awaiting a retry": {1000, later},
+		"one key awaiting a retry":   {1, failUntil},
+		"many keys awaiting a retry": {1000, failUntil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				x := newTeam(t, 4)
+				x := newFixture(t, 4)
 				x.kafka.MaxRecords = most
 				x.cfg.Dedupe.MaxAttempts = 1000
 				free := make(chan struct{})
@@ -83,10 +83,10 @@ func TestCongestedPartitionsLeaveMemoryForOthers(t *testing.T) {
 				}
 				w := x.start()
 				for p := range int32(3) {
-					x.hot(p, 1000, c.keys)
+					x.produceKeyed(p, 1000, c.keys)
 				}
 				time.Sleep(time.Minute)
-				x.jobs(3, 300)
+				x.produceJobs(3, 300)
 				x.await("the unblocked partition is done", 30*time.Second, func() bool {
 					return x.committed()[3] == 300
 				})
@@ -98,7 +98,7 @@ func TestCongestedPartitionsLeaveMemoryForOthers(t *testing.T) {
 					c := x.committed()
 					return c[0] == 1000 && c[1] == 1000 && c[2] == 1000
 				})
-				x.once(3300)
+				x.wantRanOnce(3300)
 				if n, bytes := w.source.Held(); n != 0 || bytes != 0 {
 					t.Errorf("%d records (%d bytes) are still counted as buffered, want none", n, bytes)
 				}
@@ -109,44 +109,44 @@ func TestCongestedPartitionsLeaveMemoryForOthers(t *testing.T) {
 
 // Ten thousand keys are waiting for a retry, which is more than the source can buffer. Memory use must stay bounded,
 // and the other partition must keep making progress.
-func TestTenThousandKeysThatWait(t *testing.T) {
+func TestMemoryStaysBoundedWithTenThousandDelayedKeys(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const keys = 10_000
-		x := newTeam(t, 2)
+		x := newFixture(t, 2)
 		x.cfg.Dedupe.MaxAttempts = 1000
 		free := make(chan struct{})
 		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if op.Key().ID[:2] == "p1" {
 				return nil
 			}
-			return later(ctx, free)
+			return failUntil(ctx, free)
 		}
 		w := x.start()
-		x.hot(0, keys, keys)
+		x.produceKeyed(0, keys, keys)
 		time.Sleep(time.Minute)
-		x.jobs(1, 300)
+		x.produceJobs(1, 300)
 		x.await("the other partition is done", time.Minute, func() bool { return x.committed()[1] == 300 })
 		if n, _ := w.source.Held(); n > 8192+2 {
 			t.Errorf("%d records are in memory, want at most 8192 plus one per partition", n)
 		}
 		close(free)
 		x.await("all are done", time.Hour, func() bool { return x.committed()[0] == keys })
-		x.once(keys + 300)
+		x.wantRanOnce(keys + 300)
 	})
 }
 
 // kgo.ServerSideBalancer alone enables the newer consumer group protocol, even though the franz-go documentation says
 // that a second balancer is required.
-func TestServerSideBalancerNeedsNoOther(t *testing.T) {
+func TestServerSideBalancerAloneEnablesConsumerProtocol(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.kafka.Options = append(x.kafka.Options, kgo.ServerSideBalancer())
 		joins := x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.ConsumerGroupHeartbeat}, Observe: true, Count: -1})
 		x.start()
-		x.jobs(0, 3)
+		x.produceJobs(0, 3)
 		x.await("all jobs are done", time.Minute, func() bool { return x.committed()[0] == 3 })
 		if joins.Hits() == 0 {
 			t.Error("the member joined using the classic group protocol")
@@ -156,15 +156,15 @@ func TestServerSideBalancerNeedsNoOther(t *testing.T) {
 
 // A partition must not stay paused after it is revoked and reassigned, even though franz-go keeps pauses across
 // rebalances.
-func TestPausedPartitionsComeBack(t *testing.T) {
+func TestPausedPartitionsResumeAfterRebalance(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 2)
+		x := newFixture(t, 2)
 		x.kafka.MaxRecords, x.kafka.Drain = 100, time.Second
 		x.kafka.Options = append(x.kafka.Options, kgo.Balancers(kgo.RangeBalancer())) // A rebalance revokes everything.
 		free := make(chan struct{})
 		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
-			return first(ctx, free, time.Hour)
+			return blockUntil(ctx, free, time.Hour)
 		}
 		paused := func(w *member) (n int) {
 			for _, p := range w.source.Partitions() {
@@ -175,15 +175,15 @@ func TestPausedPartitionsComeBack(t *testing.T) {
 			return n
 		}
 		w := x.start()
-		x.hot(0, 500, 1)
-		x.hot(1, 500, 1)
+		x.produceKeyed(0, 500, 1)
+		x.produceKeyed(1, 500, 1)
 		x.await("both partitions are paused", time.Minute, func() bool { return paused(w) == 2 })
 		other := x.start()
 		x.await("a partition is reassigned", time.Minute, func() bool { return len(other.source.Partitions()) == 1 })
 		close(free)
 		other.stop()
 		x.await("all are done", 10*time.Minute, func() bool { c := x.committed(); return c[0] == 500 && c[1] == 500 })
-		x.once(1000)
+		x.wantRanOnce(1000)
 	})
 }
 
@@ -193,7 +193,7 @@ func TestPauseKeepsPartitions(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 2)
+		x := newFixture(t, 2)
 		x.kafka.Logger = onStall(func(p stall) { t.Errorf("got stall warning %+v, want none while paused", p) })
 		a, b := x.start(), x.start()
 		x.await("each worker has one partition", 5*time.Minute, func() bool {
@@ -201,8 +201,8 @@ func TestPauseKeepsPartitions(t *testing.T) {
 		})
 		mine := a.source.Partitions()[0].Partition
 		a.worker.Pause()
-		x.jobs(0, 50)
-		x.jobs(1, 50)
+		x.produceJobs(0, 50)
+		x.produceJobs(1, 50)
 		time.Sleep(20 * time.Minute)
 		if got := x.committed(); got[mine] != 0 || got[1-mine] != 50 {
 			t.Errorf("committed %v while the owner of partition %d was paused, want only the other partition done",
@@ -217,7 +217,7 @@ func TestPauseKeepsPartitions(t *testing.T) {
 		}
 		a.worker.Resume()
 		x.await("all are done", time.Minute, func() bool { return x.committed()[mine] == 50 })
-		x.once(100)
+		x.wantRanOnce(100)
 	})
 }
 
@@ -225,11 +225,11 @@ func TestPauseKeepsPartitions(t *testing.T) {
 // parallel because it measures the heap of the entire process.
 //
 //nolint:paralleltest // see above
-func TestWhatWaitsKeepsItsOwnMemory(t *testing.T) {
+func TestDelayedMessageDoesNotRetainFetchBuffer(t *testing.T) {
 	basetest.SkipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		const size, of, each = 10 << 10, 4000, 40
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.handle = func(_ context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if strings.HasPrefix(op.Key().ID, "late") && op.Attempt() == 1 {
 				return dedupe.RetryAfter(errors.New("later"), time.Hour)
@@ -252,7 +252,7 @@ func TestWhatWaitsKeepsItsOwnMemory(t *testing.T) {
 		x.await("the other jobs are done", time.Minute, func() bool { return len(x.ran()) == of-of/each })
 		time.Sleep(time.Minute)
 		// Empty the store, which shares the heap, so that its records are not counted against the source.
-		if records, ok := x.store.(*register); ok {
+		if records, ok := x.store.(*mapStore); ok {
 			records.mu.Lock()
 			records.all = map[string]store.Record{}
 			records.mu.Unlock()
@@ -271,29 +271,29 @@ func heap() int64 {
 	return int64(m.HeapAlloc)
 }
 
-// fetched counts the records that the client fetches from the broker.
-type fetched struct{ records atomic.Int64 }
+// fetchCounter counts the records that the client fetches from the broker.
+type fetchCounter struct{ records atomic.Int64 }
 
 // OnFetchBatchRead implements [kgo.HookFetchBatchRead].
-func (f *fetched) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m kgo.FetchBatchMetrics) {
+func (f *fetchCounter) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m kgo.FetchBatchMetrics) {
 	f.records.Add(int64(m.NumRecords))
 }
 
 // A source whose buffer is full should not discard records and fetch them again. The test allows 10% extra fetches.
-func TestNothingIsFetchedTwiceUnderLoad(t *testing.T) {
+func TestRecordsAreRarelyRefetchedUnderLoad(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, keys := range map[string]int{"few keys": 4, "many keys": 10_000} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				x, read := newTeam(t, 4), &fetched{}
+				x, read := newFixture(t, 4), &fetchCounter{}
 				x.kafka.MaxRecords, x.kafka.Hooks = 300, []kgo.Hook{read}
 				x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
-					return first(ctx, nil, 10*time.Millisecond)
+					return blockUntil(ctx, nil, 10*time.Millisecond)
 				}
 				for p := range int32(4) {
-					x.hot(p, 1500, keys)
+					x.produceKeyed(p, 1500, keys)
 				}
 				x.start()
 				x.await("all are done", 10*time.Minute, func() bool { return len(x.ran()) == 6000 })

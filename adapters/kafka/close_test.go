@@ -16,14 +16,14 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// afterLongDrain is the minimum time that a worker allows for closing its source.
-const afterLongDrain = 5 * time.Second
+// minCloseTime is the minimum time that a worker allows for closing its source.
+const minCloseTime = 5 * time.Second
 
-// holding returns a source that has received one record from each of two partitions, and a function that acks both.
-func (x *team) holding() (s *kafka.Source, ack func()) {
+// sourceWithUnackedRecords returns a source that has received one record from each of two partitions, and a function that acks both.
+func (x *fixture) sourceWithUnackedRecords() (s *kafka.Source, ack func()) {
 	x.t.Helper()
-	x.jobs(0, 1)
-	x.jobs(1, 1)
+	x.produceJobs(0, 1)
+	x.produceJobs(1, 1)
 	s, err := x.kafka.checked(x.t.Context())
 	if err != nil {
 		x.t.Fatal(err)
@@ -40,7 +40,7 @@ func (x *team) holding() (s *kafka.Source, ack func()) {
 
 func closeAfterLongDrain(t *testing.T, s *kafka.Source) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), afterLongDrain)
+	ctx, cancel := context.WithTimeout(t.Context(), minCloseTime)
 	defer cancel()
 	if err := s.Close(ctx); err != nil {
 		t.Errorf("got %v, want no error, because a lost commit only causes duplicate deliveries", err)
@@ -49,12 +49,12 @@ func closeAfterLongDrain(t *testing.T, s *kafka.Source) {
 
 // With client metrics enabled, which is the default, a closing client waits up to a second for the broker to accept its
 // final report.
-func TestCloseEndsInTimeIfASilentBrokerCollectsMetrics(t *testing.T) {
+func TestCloseReturnsInTimeWhenMetricsPushHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 2)
+		x := newFixture(t, 2)
 		x.kafka.Options = []kgo.Opt{kgo.Dialer(x.dial)}
-		s, ack := x.holding()
+		s, ack := x.sourceWithUnackedRecords()
 		x.produce(job("bad", "bad", 0))
 		if err := s.DeadLetter(t.Context(), takeAll(t, s)[0], queue.Settlement{}); err != nil {
 			t.Fatal(err)
@@ -67,11 +67,11 @@ func TestCloseEndsInTimeIfASilentBrokerCollectsMetrics(t *testing.T) {
 }
 
 // The commit made during the rebalance holds the lock that the final commit needs.
-func TestCloseEndsInTimeBesideARebalanceWhoseCommitHangs(t *testing.T) {
+func TestCloseReturnsInTimeWhenRebalanceCommitHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 2)
-		s, ack := x.holding()
+		x := newFixture(t, 2)
+		s, ack := x.sourceWithUnackedRecords()
 		x.start()
 		time.Sleep(8 * time.Second) // The rebalance is now waiting for the unacked record.
 		x.mute(kmsg.OffsetCommit)
@@ -87,11 +87,11 @@ func TestCloseEndsInTimeBesideARebalanceWhoseCommitHangs(t *testing.T) {
 
 // franz-go does not leave the group until the rebalance finishes. Unless the source sends LeaveGroup itself, the other
 // members have to wait for its session to expire.
-func TestCloseLeavesTheGroupAfterACommitThatUsedAllItsTime(t *testing.T) {
+func TestCloseLeavesGroupAfterCommitTimesOutDuringRebalance(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 2)
-		s, ack := x.holding()
+		x := newFixture(t, 2)
+		s, ack := x.sourceWithUnackedRecords()
 		x.mute(kmsg.JoinGroup, kmsg.OffsetCommit)
 		x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat}, Err: kerr.RebalanceInProgress, Count: 1})
 		time.Sleep(5 * time.Second)
@@ -112,8 +112,8 @@ func TestCloseLeavesTheGroupAfterACommitThatUsedAllItsTime(t *testing.T) {
 func TestCloseLeavesTheGroupAfterAHangingCommit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 2)
-		s, ack := x.holding()
+		x := newFixture(t, 2)
+		s, ack := x.sourceWithUnackedRecords()
 		x.mute(kmsg.OffsetCommit)
 		ack()
 		time.Sleep(2 * time.Second)

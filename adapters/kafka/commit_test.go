@@ -25,7 +25,7 @@ import (
 )
 
 // The offset is eventually committed under both group protocols, no matter which error the first commits fail with.
-func TestCommitsThatFailAreMadeAgain(t *testing.T) {
+func TestFailedCommitsAreRetried(t *testing.T) {
 	t.Parallel()
 	protocols := map[string][]kgo.Opt{"classic": nil, "consumer": {kgo.ServerSideBalancer()}}
 	for protocol, options := range protocols {
@@ -38,13 +38,13 @@ func TestCommitsThatFailAreMadeAgain(t *testing.T) {
 			t.Run(protocol+" "+code.Message, func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
-					x := newTeam(t, 1)
+					x := newFixture(t, 1)
 					x.kafka.Options = append(x.kafka.Options, options...)
 					x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: code, Count: 3})
 					x.start()
-					x.jobs(0, 50)
+					x.produceJobs(0, 50)
 					x.await("all records are committed", 5*time.Minute, func() bool { return x.committed()[0] == 50 })
-					x.once(50)
+					x.wantRanOnce(50)
 				})
 			})
 		}
@@ -53,10 +53,10 @@ func TestCommitsThatFailAreMadeAgain(t *testing.T) {
 
 // The offset is still committed if the broker's metadata limit is lower than the default. kfake has no such limit, so a
 // fault simulates it.
-func TestMetadataThatIsRejectedIsLeftOut(t *testing.T) {
+func TestRejectedCommitMetadataIsOmitted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		var rejected atomic.Int32
 		x.Fault(kfake.Fault{
 			Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge, Count: -1,
@@ -80,7 +80,7 @@ func TestMetadataThatIsRejectedIsLeftOut(t *testing.T) {
 			return ctx.Err()
 		}
 		x.start()
-		x.jobs(0, 200)
+		x.produceJobs(0, 200)
 		x.await("the committed offset reaches the stuck record", time.Minute, func() bool {
 			return x.committed()[0] == 20 && len(x.ran()) == 199
 		})
@@ -94,11 +94,11 @@ func TestMetadataThatIsRejectedIsLeftOut(t *testing.T) {
 
 // A broker stores each commit request as a single batch of limited size. On Apache Kafka, 260 partitions with full
 // offset maps exceed that limit.
-func TestManyPartitionsAreCommittedInParts(t *testing.T) {
+func TestLargeCommitIsSplitAcrossRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const partitions = 300
-		x := newTeam(t, partitions)
+		x := newFixture(t, partitions)
 		x.Fault(kfake.Fault{
 			Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.UnknownServerError, Count: -1,
 			When: func(r kmsg.Request) bool {
@@ -112,15 +112,15 @@ func TestManyPartitionsAreCommittedInParts(t *testing.T) {
 		}
 		x.produce(all...)
 		x.await("all partitions are committed", time.Minute, func() bool { return len(x.committed()) == partitions })
-		x.once(partitions)
+		x.wantRanOnce(partitions)
 	})
 }
 
 // The offset map in the commit metadata lets the partition's next owner skip records that are already finished.
-func TestMapSavesDeliveries(t *testing.T) {
+func TestOffsetMapPreventsRedeliveryOfFinishedRecords(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if op.Key().ID == "p0-3" && op.Attempt() == 1 {
 				<-ctx.Done()
@@ -128,7 +128,7 @@ func TestMapSavesDeliveries(t *testing.T) {
 			return ctx.Err()
 		}
 		w := x.start()
-		x.jobs(0, 1000)
+		x.produceJobs(0, 1000)
 		x.await("the other jobs are done", time.Minute, func() bool { return len(x.ran()) == 999 })
 		time.Sleep(2 * time.Second) // Wait for a periodic commit.
 		w.kill()
@@ -137,7 +137,7 @@ func TestMapSavesDeliveries(t *testing.T) {
 		x.mu.Unlock()
 		x.start()
 		x.await("all are done", 5*time.Minute, func() bool { return x.committed()[0] == 1000 })
-		x.once(1000)
+		x.wantRanOnce(1000)
 		x.mu.Lock()
 		defer x.mu.Unlock()
 		if len(x.events) > 10 {
@@ -148,16 +148,16 @@ func TestMapSavesDeliveries(t *testing.T) {
 
 // Periodic commits omit the offset map if it lists only a few records. The final commit must include it, even if no
 // record has finished since the previous commit.
-func TestTheLastCommitAddsTheMapThatWasLeftOut(t *testing.T) {
+func TestFinalCommitIncludesPreviouslyOmittedOffsetMap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		var commits atomic.Int32
 		x.ControlKey(kmsg.OffsetCommit.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
 			commits.Add(1)
 			return nil, nil, false
 		})
-		x.jobs(0, 3)
+		x.produceJobs(0, 3)
 		x.kafka.Order = kafka.OrderNone
 		for _, want := range []int{3, 1} {
 			source := x.kafka.source()
@@ -178,10 +178,10 @@ func TestTheLastCommitAddsTheMapThatWasLeftOut(t *testing.T) {
 }
 
 // Compaction leaves gaps in the offsets. Even a large gap after an unfinished record must not block the partition.
-func TestCompactedTopic(t *testing.T) {
+func TestCompactionGapsDoNotBlockPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		if err := x.CreateTopic("latest", 1, map[string]string{"cleanup.policy": "compact"}); err != nil {
 			t.Fatal(err)
 		}
@@ -201,7 +201,7 @@ func TestCompactedTopic(t *testing.T) {
 		free := make(chan struct{})
 		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if op.Key().ID == "0" {
-				return first(ctx, free, time.Hour)
+				return blockUntil(ctx, free, time.Hour)
 			}
 			return nil
 		}
@@ -213,16 +213,16 @@ func TestCompactedTopic(t *testing.T) {
 		}
 		close(free)
 		x.await("all are done", time.Minute, func() bool { return x.committed()[0] == most })
-		x.once(6)
+		x.wantRanOnce(6)
 	})
 }
 
 // After an operator moves the committed offset or the broker deletes old records, every remaining record runs exactly
 // once.
-func TestPositionsThatMoved(t *testing.T) {
+func TestRecordsRunOnceAfterOffsetIsMoved(t *testing.T) {
 	t.Parallel()
-	commit := func(x *team, offset int64) {
-		x.ask(func(admin *kadm.Client) {
+	commit := func(x *fixture, offset int64) {
+		x.withAdmin(func(admin *kadm.Client) {
 			var all kadm.Offsets
 			all.AddOffset("jobs", 0, offset, -1)
 			if err := admin.CommitAllOffsets(x.t.Context(), "g", all); err != nil {
@@ -231,20 +231,20 @@ func TestPositionsThatMoved(t *testing.T) {
 		})
 	}
 	for name, c := range map[string]struct {
-		move func(*team)
+		move func(*fixture)
 		says string // expected log text, or "" if nothing should be logged
 	}{
-		"offset moved back":      {func(x *team) { commit(x, 10) }, ""},
-		"offset past end of log": {func(x *team) { commit(x, 1000) }, "moved back"},
-		"some records expired":   {func(x *team) { commit(x, 10); x.expire(50) }, "from=10 to=50"},
-		"all records expired":    {func(x *team) { x.expire(100) }, ""},
+		"offset moved back":      {func(x *fixture) { commit(x, 10) }, ""},
+		"offset past end of log": {func(x *fixture) { commit(x, 1000) }, "moved back"},
+		"some records expired":   {func(x *fixture) { commit(x, 10); x.expire(50) }, "from=10 to=50"},
+		"all records expired":    {func(x *fixture) { x.expire(100) }, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				x := newTeam(t, 1)
+				x := newFixture(t, 1)
 				w := x.start()
-				x.jobs(0, 100)
+				x.produceJobs(0, 100)
 				x.await("the first jobs are done", time.Minute, func() bool { return x.committed()[0] == 100 })
 				w.stop()
 				var log bytes.Buffer
@@ -253,7 +253,7 @@ func TestPositionsThatMoved(t *testing.T) {
 				x.batch(0, 1, 50)
 				w = x.start()
 				x.await("all are done", time.Minute, func() bool { return x.committed()[0] == 150 })
-				x.once(150)
+				x.wantRanOnce(150)
 				w.stop()
 				if got := log.String(); c.says == "" && got != "" || !strings.Contains(got, c.says) {
 					t.Errorf("got the log %q, want %q", got, c.says)
@@ -263,7 +263,7 @@ func TestPositionsThatMoved(t *testing.T) {
 	}
 }
 
-func (x *team) expire(offset int64) {
+func (x *fixture) expire(offset int64) {
 	if err := x.DeleteRecords("jobs", 0, offset); err != nil {
 		x.t.Fatal(err)
 	}
@@ -271,19 +271,19 @@ func (x *team) expire(offset int64) {
 
 // The topic is deleted and recreated while a worker is still processing records from it. If the worker committed their
 // offsets, brokers before Kafka 4.2 would apply them to the new topic.
-func TestTopicMadeAnewKeepsNoOldPosition(t *testing.T) {
+func TestRecreatedTopicDoesNotInheritOldOffset(t *testing.T) {
 	t.Parallel()
 	for name, version := range map[string]*kversion.Versions{"3.9": kversion.V3_9_0(), "latest": kversion.Stable()} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				x := newTeam(t, 1, kfake.MaxVersions(version))
+				x := newFixture(t, 1, kfake.MaxVersions(version))
 				x.cfg.Workers = 1
 				x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
-					return first(ctx, nil, 50*time.Millisecond)
+					return blockUntil(ctx, nil, 50*time.Millisecond)
 				}
 				w := x.start()
-				x.jobs(0, 1000)
+				x.produceJobs(0, 1000)
 				x.await("some jobs are done", time.Minute, func() bool { return x.committed()[0] > 100 })
 				if err := errors.Join(x.DeleteTopic("jobs"), x.CreateTopic("jobs", 1, nil)); err != nil {
 					t.Fatal(err)
@@ -294,7 +294,7 @@ func TestTopicMadeAnewKeepsNoOldPosition(t *testing.T) {
 				x.batch(0, 1, 200)
 				x.start()
 				x.await("the new jobs are done", time.Minute, func() bool { return x.committed()[0] == 200 })
-				x.once(before + 200)
+				x.wantRanOnce(before + 200)
 			})
 		})
 	}
@@ -302,16 +302,16 @@ func TestTopicMadeAnewKeepsNoOldPosition(t *testing.T) {
 
 // Before Kafka 3.1, fetches identify topics by name, so the worker simply continues with the recreated topic. Its
 // progress in the new topic must be committed.
-func TestTopicMadeAnewIsReadOnByOldBrokers(t *testing.T) {
+func TestRecreatedTopicIsStillConsumedOnOldBrokers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 2, kfake.MaxVersions(kversion.V2_8_0()))
+		x := newFixture(t, 2, kfake.MaxVersions(kversion.V2_8_0()))
 		x.start()
 		both := func(n int64) func() bool {
 			return func() bool { return x.committed()[0] == n && x.committed()[1] == n }
 		}
-		x.jobs(0, 300)
-		x.jobs(1, 300)
+		x.produceJobs(0, 300)
+		x.produceJobs(1, 300)
 		x.await("all are done", time.Minute, both(300))
 		if err := errors.Join(x.DeleteTopic("jobs"), x.CreateTopic("jobs", 2, nil)); err != nil {
 			t.Fatal(err)
@@ -329,12 +329,12 @@ func TestTopicMadeAnewIsReadOnByOldBrokers(t *testing.T) {
 }
 
 // A topic must not be treated as recreated just because the broker refuses to describe it.
-func TestTopicThatTheBrokerIsSilentAboutIsStillThere(t *testing.T) {
+func TestMetadataErrorIsNotMistakenForRecreatedTopic(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1, kfake.MaxVersions(kversion.V3_9_0()))
+		x := newFixture(t, 1, kfake.MaxVersions(kversion.V3_9_0()))
 		x.start()
-		x.jobs(0, 100)
+		x.produceJobs(0, 100)
 		x.await("all are done", time.Minute, func() bool { return x.committed()[0] == 100 })
 		x.ControlKey(int16(kmsg.Metadata), func(req kmsg.Request) (kmsg.Response, error, bool) {
 			x.KeepControl()

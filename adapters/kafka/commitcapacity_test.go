@@ -27,7 +27,7 @@ import (
 
 // limitMetadata simulates the broker's offset.metadata.max.bytes setting. With a low limit, a few records are enough to
 // fill the commit metadata.
-func (x *team) limitMetadata(limit int) {
+func (x *fixture) limitMetadata(limit int) {
 	x.Fault(kfake.Fault{
 		Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge, Count: -1,
 		When: func(r kmsg.Request) bool {
@@ -69,13 +69,13 @@ func settleAll(t *testing.T, s queue.Source, how func(m *queue.Message) queue.Di
 	}
 }
 
-func TestOpenRecordsDoNotStopTheirPartition(t *testing.T) {
+func TestUnfinishedRecordsDoNotBlockPartition(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	for open, behind := range map[int]int{1: 70_000, 1000: 20_000} {
 		synctest.Test(t, func(t *testing.T) {
-			x := newTeam(t, 1)
-			x.jobs(0, open+behind)
+			x := newFixture(t, 1)
+			x.produceJobs(0, open+behind)
 			s, acked := x.kafka.source(), 0
 			defer closeAfterLongDrain(t, s)
 			settleAll(t, s, func(m *queue.Message) queue.Disposition {
@@ -93,11 +93,11 @@ func TestOpenRecordsDoNotStopTheirPartition(t *testing.T) {
 }
 
 // If an exhausted operation were redelivered, it would get a fresh set of attempts, just as it does after a redrive.
-func TestReplayRunsNoFinishedOrExhaustedOperationAgain(t *testing.T) {
+func TestReplayDoesNotRerunFinishedOrExhaustedOperations(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.limitMetadata(128)
 		x.cfg.Dedupe.MaxAttempts = 2
 		var failures atomic.Int32
@@ -111,13 +111,13 @@ func TestReplayRunsNoFinishedOrExhaustedOperationAgain(t *testing.T) {
 			}
 			return nil
 		}
-		x.jobs(0, 1000)
+		x.produceJobs(0, 1000)
 		for _, end := range []func(*member){(*member).stop, (*member).kill, (*member).stop, (*member).stop} {
 			w := x.start()
 			time.Sleep(2 * time.Minute)
 			end(w)
 		}
-		x.once(895)
+		x.wantRanOnce(895)
 		if dead := len(x.dead()); dead != 5 || failures.Load() != 10 {
 			t.Errorf("got %d dead letters after %d runs, want 5 after 10", dead, failures.Load())
 		}
@@ -132,9 +132,9 @@ func TestReplayRunsNoFinishedOrExhaustedOperationAgain(t *testing.T) {
 func TestOneDeadLetterIsCommittedBeforeACrash(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
-			return first(ctx, nil, time.Hour)
+			return blockUntil(ctx, nil, time.Hour)
 		}
 		x.produce(job("a", "slow", 0), &kgo.Record{Value: []byte("no key")})
 		for range 2 {
@@ -150,17 +150,17 @@ func TestOneDeadLetterIsCommittedBeforeACrash(t *testing.T) {
 
 // Each unfinished record is followed by one that is forwarded, either to the dead-letter topic or, by a nack, to the
 // Retry topic.
-func TestPartitionWaitsWhileItsCommitIsFullOfCopies(t *testing.T) {
+func TestPartitionBlocksWhileCommitMetadataIsFull(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	for _, copying := range []queue.Disposition{queue.DeadLettered, queue.Nacked} {
 		synctest.Test(t, func(t *testing.T) {
 			const records, each = 80_000, 32
-			x := newTeam(t, 1)
+			x := newFixture(t, 1)
 			var log bytes.Buffer
 			x.kafka.Logger = slog.New(slog.NewTextHandler(&log, nil))
 			x.kafka.Retry = "retry"
-			x.jobs(0, records)
+			x.produceJobs(0, records)
 			copies := map[int]bool{}
 			var open []*queue.Message
 			keeps := true
@@ -203,14 +203,14 @@ func TestPartitionWaitsWhileItsCommitIsFullOfCopies(t *testing.T) {
 	}
 }
 
-func TestRedriveRejectsADeadLetterThatItCouldNotRemember(t *testing.T) {
+func TestRedriveFailsWhenCommitMetadataIsFull(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const deadLetters = 18_000
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.kafka.Order, x.kafka.MaxRecords = kafka.OrderNone, deadLetters
-		x.jobs(0, deadLetters)
+		x.produceJobs(0, deadLetters)
 		redrive := func(oneOf int) error {
 			s := x.kafka.source()
 			defer closeAfterLongDrain(t, s)
@@ -237,34 +237,34 @@ func TestRedriveRejectsADeadLetterThatItCouldNotRemember(t *testing.T) {
 	})
 }
 
-func TestReplayAfterTheWindowRunsNothing(t *testing.T) {
+func TestRecordsReplayedAfterWindowAreDeadLettered(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.limitMetadata(0)
 		x.cfg.Dedupe.Window, x.cfg.AcceptShortWindow = 48*time.Hour, "test"
 		x.handle = func(ctx context.Context, _ *dedupe.Operation, m *queue.Message) error {
 			if numberOf(m) == 0 {
-				return later(ctx, nil)
+				return failUntil(ctx, nil)
 			}
 			return nil
 		}
-		x.jobs(0, 10)
+		x.produceJobs(0, 10)
 		w := x.start()
 		time.Sleep(time.Minute)
 		w.stop()
 		time.Sleep(49 * time.Hour)
-		x.store = newRegister() // Simulate the expiry of the stored records.
+		x.store = newMapStore() // Simulate the expiry of the stored records.
 		x.start()
 		x.await("all records are rejected as too old", time.Minute, func() bool { return len(x.dead()) == 10 })
-		x.once(9)
+		x.wantRanOnce(9)
 	})
 }
 
-// wantNoDeadLetterAgain closes s, lets a new source finish the partition, and checks that none of the records in dead
+// wantNoDeadLetterRedelivered closes s, lets a new source finish the partition, and checks that none of the records in dead
 // is redelivered.
-func (x *team) wantNoDeadLetterAgain(t *testing.T, s *kafka.Source, dead map[int]bool) {
+func (x *fixture) wantNoDeadLetterRedelivered(t *testing.T, s *kafka.Source, dead map[int]bool) {
 	t.Helper()
 	closeAfterLongDrain(t, s)
 	s = x.kafka.source()
@@ -281,13 +281,13 @@ func (x *team) wantNoDeadLetterAgain(t *testing.T, s *kafka.Source, dead map[int
 	}
 }
 
-func TestLateNeighborsPushNoDeadLetterOutOfTheCommit(t *testing.T) {
+func TestLateSettlementsDoNotEvictDeadLettersFromCommit(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	for _, late := range []queue.Disposition{queue.Acked, queue.DeadLettered} {
 		synctest.Test(t, func(t *testing.T) {
-			x := newTeam(t, 1)
-			x.jobs(0, 2200*16)
+			x := newFixture(t, 1)
+			x.produceJobs(0, 2200*16)
 			s := x.kafka.source()
 			var held []*queue.Message
 			dead := map[int]bool{}
@@ -317,7 +317,7 @@ func TestLateNeighborsPushNoDeadLetterOutOfTheCommit(t *testing.T) {
 				dead[numberOf(m)] = true
 				return queue.DeadLettered
 			})
-			x.wantNoDeadLetterAgain(t, s, dead)
+			x.wantNoDeadLetterRedelivered(t, s, dead)
 		})
 	}
 }

@@ -28,33 +28,33 @@ import (
 )
 
 // An unusable configuration is rejected at startup, with an error that explains how to fix it.
-func TestCheckRejectsWhatCannotWork(t *testing.T) {
+func TestCheckRejectsUnusableConfiguration(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		bend func(*broker, *setup) error
+		bend func(*broker, *sourceConfig) error
 		says string
 	}{
 		"missing topic": {
-			func(_ *broker, c *setup) error { c.Topic = "none"; return nil },
+			func(_ *broker, c *sourceConfig) error { c.Topic = "none"; return nil },
 			"the topic none: configuration cannot work: UNKNOWN_TOPIC_OR_PARTITION",
 		},
 		"missing dead-letter topic": {
-			func(_ *broker, c *setup) error { c.DeadLetter = "none"; return nil },
+			func(_ *broker, c *sourceConfig) error { c.DeadLetter = "none"; return nil },
 			"create the topic, or correct its name",
 		},
-		"compacted dead-letter topic": {func(b *broker, _ *setup) error {
+		"compacted dead-letter topic": {func(b *broker, _ *sourceConfig) error {
 			return errors.Join(b.DeleteTopic("dead"),
 				b.CreateTopic("dead", 1, map[string]string{"cleanup.policy": "compact,delete"}))
 		}, "set its cleanup.policy to delete"},
-		"retry topic with short retention": {func(b *broker, c *setup) error {
+		"retry topic with short retention": {func(b *broker, c *sourceConfig) error {
 			c.Retry = "short"
 			return b.CreateTopic("short", 1, map[string]string{"retention.ms": "60000"})
 		}, "raise its retention.ms"},
-		"no permission on the group": {func(b *broker, _ *setup) error {
+		"no permission on the group": {func(b *broker, _ *sourceConfig) error {
 			b.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.DescribeGroups}, Err: kerr.GroupAuthorizationFailed, Count: -1})
 			return nil
 		}, "grant the worker READ on the group g"},
-		"no permission on the topic": {func(b *broker, _ *setup) error {
+		"no permission on the topic": {func(b *broker, _ *sourceConfig) error {
 			b.Fault(kfake.Fault{
 				Keys: []kmsg.Key{kmsg.Metadata}, Topic: "work", Err: kerr.TopicAuthorizationFailed, Count: -1,
 			})
@@ -88,7 +88,7 @@ func TestCheckRejectsWhatCannotWork(t *testing.T) {
 }
 
 // The worker needs both READ and WRITE permission on the Retry topic.
-func TestOpenAsksForTheRightToWriteRetries(t *testing.T) {
+func TestCheckRequiresWritePermissionOnRetryTopic(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -117,7 +117,7 @@ func TestOpenAsksForTheRightToWriteRetries(t *testing.T) {
 }
 
 // Client options that would break the source's guarantees are rejected with an error that names the option.
-func TestOwnedOptionsAreRejected(t *testing.T) {
+func TestReservedClientOptionsAreRejected(t *testing.T) {
 	t.Parallel()
 	callback := func(context.Context, *kgo.Client, map[string][]int32) {}
 	for name, o := range map[string]kgo.Opt{
@@ -179,7 +179,7 @@ type hook struct{}
 func (hook) OnClientClosed(*kgo.Client) {}
 
 // Users may set any client option that the source does not depend on.
-func TestOptionsThatAreTaken(t *testing.T) {
+func TestUnreservedClientOptionsAreAccepted(t *testing.T) {
 	t.Parallel()
 	s := kafka.Topic("t", kafka.Config{
 		Brokers: []string{"a:1"}, Group: "g", DeadLetter: "d",
@@ -209,7 +209,7 @@ func wantRejected(t *testing.T, name string, opts ...kgo.Opt) {
 }
 
 // If a problem that needs an operator occurs after startup, the error from Receive explains how to fix it.
-func TestReceiveSaysWhatToDo(t *testing.T) {
+func TestReceiveErrorsExplainMisconfiguration(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		fault kfake.Fault
@@ -265,17 +265,17 @@ func TestWorkerWaitsForTheBroker(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				x, back := newTeam(t, 1), time.Now().Add(10*time.Minute)
-				x.jobs(0, 1)
+				x, back := newFixture(t, 1), time.Now().Add(10*time.Minute)
+				x.produceJobs(0, 1)
 				cfg := x.kafka
-				cfg.Options = append(slices.Clip(cfg.Options), kgo.Dialer(outUntil(x.broker, back, cuts)))
+				cfg.Options = append(slices.Clip(cfg.Options), kgo.Dialer(dialerDownUntil(x.broker, back, cuts)))
 				sender := kafka.NewSender(kafka.SenderConfig{Brokers: cfg.Brokers, Options: cfg.Options})
 				defer func() { _ = sender.Close(t.Context()) }()
 				ctx, stop := context.WithTimeout(t.Context(), 15*time.Minute)
 				defer stop()
 				var log strings.Builder
 				err := consumer.Run(ctx, consumer.Config{
-					Operation: "job", Source: cfg.source(), Store: x.store, Handler: consumer.Raw(nothing),
+					Operation: "job", Source: cfg.source(), Store: x.store, Handler: consumer.Raw(noopHandler),
 					Recovery: dedupe.AtLeastOnce(), Dedupe: dedupe.Config{Sender: sender},
 					Logger: slog.New(slog.NewTextHandler(&log, nil)),
 				})
@@ -292,7 +292,7 @@ func TestWorkerWaitsForTheBroker(t *testing.T) {
 	}
 }
 
-func outUntil(b *broker, back time.Time, cuts bool) func(context.Context, string, string) (net.Conn, error) {
+func dialerDownUntil(b *broker, back time.Time, cuts bool) func(context.Context, string, string) (net.Conn, error) {
 	return func(ctx context.Context, network, host string) (net.Conn, error) {
 		conn, err := b.dial(ctx, network, host)
 		if err != nil || time.Now().After(back) {
@@ -305,7 +305,7 @@ func outUntil(b *broker, back time.Time, cuts bool) func(context.Context, string
 	}
 }
 
-func TestWrongSettingsAreReportedTogetherByEveryCall(t *testing.T) {
+func TestEveryCallReportsAllInvalidSettings(t *testing.T) {
 	t.Parallel()
 	s := kafka.Topic("", kafka.Config{Retention: -1, Options: []kgo.Opt{kgo.ManualFlushing()}})
 	_, receive := s.Receive(t.Context(), 1)
@@ -353,7 +353,7 @@ func TestCheckWaitsForTheSettingsOfANewTopic(t *testing.T) {
 }
 
 // A broker that is not ready yet must not be reported as a configuration error, because the worker would exit.
-func TestCheckOfABrokerThatIsNotReady(t *testing.T) {
+func TestUnreadyBrokerIsNotAConfigurationError(t *testing.T) {
 	t.Parallel()
 	for _, key := range []kmsg.Key{kmsg.Metadata, kmsg.DescribeGroups, kmsg.DescribeConfigs} {
 		t.Run(key.Name(), func(t *testing.T) {
@@ -388,10 +388,10 @@ func TestBlankBrokerIsRejected(t *testing.T) {
 	})
 }
 
-func TestOneGroupReadsSeveralTopicsWithAConsumerForEach(t *testing.T) {
+func TestConsumersOfDifferentTopicsCanShareAGroup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 2)
+		x := newFixture(t, 2)
 		for round := range 2 { // In the second round, each topic has two members.
 			for _, x.kafka.Topic = range []string{"jobs", "work"} {
 				x.start()
@@ -424,7 +424,7 @@ func TestKafkaInheritsTheLogger(t *testing.T) {
 		}
 		var log strings.Builder
 		cfg := consumer.Config{Recovery: dedupe.AtLeastOnce(), Logger: slog.New(slog.NewTextHandler(&log, nil))}
-		w, err := workertest.NewConsumer("job", src, newRegister(), consumer.Raw(nothing), cfg)
+		w, err := workertest.NewConsumer("job", src, newMapStore(), consumer.Raw(noopHandler), cfg)
 		if err != nil {
 			t.Fatal(err)
 		}

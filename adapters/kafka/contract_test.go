@@ -37,7 +37,7 @@ func contractHarness() adaptertest.Harness {
 	}
 }
 
-func TestSourceKeepsTheContract(t *testing.T) {
+func TestSourceSatisfiesAdapterContract(t *testing.T) {
 	t.Parallel()
 	adaptertest.Run(t, contractHarness())
 }

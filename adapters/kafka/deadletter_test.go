@@ -26,10 +26,10 @@ import (
 // Records that can never be processed are dead-lettered, and the committed offset advances past them.
 // Reported elsewhere: an undecodable record blocked its partition forever.
 // https://github.com/spring-projects/spring-kafka/issues/1287
-func TestWhatCannotBeRunIsDeadLettered(t *testing.T) {
+func TestUnprocessableRecordsAreDeadLettered(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.handle = func(_ context.Context, _ *dedupe.Operation, m *queue.Message) error {
 			if string(m.Body) == "do bad" {
 				return dedupe.Permanent(errors.New("no such thing"))
@@ -47,7 +47,7 @@ func TestWhatCannotBeRunIsDeadLettered(t *testing.T) {
 		differs.Headers = append(differs.Headers, kgo.RecordHeader{Key: keyHeader, Value: []byte("other")})
 		x.produce(job("c", "first", 0), job("c", "bad", 0), none, empty, null, twice, differs, job("c", "last", 0))
 		x.await("all records are committed", time.Minute, func() bool { return x.committed()[0] == 8 })
-		x.once(3) // the jobs "first", "twice" and "last"
+		x.wantRanOnce(3) // the jobs "first", "twice" and "last"
 		want := map[string]string{
 			"jobs/0/1": deadletter.Failed, "jobs/0/2": deadletter.MissingKey, "jobs/0/3": deadletter.MissingKey,
 			"jobs/0/4": deadletter.MissingKey, "jobs/0/6": deadletter.MalformedKey,
@@ -71,10 +71,10 @@ func TestWhatCannotBeRunIsDeadLettered(t *testing.T) {
 // other keys are still processed.
 // Reported elsewhere: the offset was committed although the dead letter failed.
 // https://github.com/PostHog/posthog/pull/95200
-func TestDeadLettersThatFail(t *testing.T) {
+func TestFailedDeadLetterWriteDoesNotCommitOffset(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		w := x.start()
 		fault := x.Fault(kfake.Fault{
 			Keys: []kmsg.Key{kmsg.Produce}, Topic: "dead", Err: kerr.TopicAuthorizationFailed, Count: -1,
@@ -101,7 +101,7 @@ func TestDeadLettersThatFail(t *testing.T) {
 func TestLargestRecordBecomesAStub(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.sendBatch([]*kgo.Record{{Key: []byte("k"), Value: basetest.IncompressibleBytes(1_048_400)}},
 			kgo.ProducerBatchCompression(kgo.NoCompression()))
 		x.start()
@@ -113,7 +113,7 @@ func TestLargestRecordBecomesAStub(t *testing.T) {
 	})
 }
 
-func TestNoRecordIsTooLargeForTheDeadLetters(t *testing.T) {
+func TestOversizedRecordsAreDeadLetteredAsStubs(t *testing.T) {
 	t.Parallel()
 	large := basetest.IncompressibleBytes(10_000)
 	position := append([]byte("jobs/"), large...) // A source header for another topic would not be copied.
@@ -131,7 +131,7 @@ func TestNoRecordIsTooLargeForTheDeadLetters(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				x := newTeam(t, 1)
+				x := newFixture(t, 1)
 				if err := x.CreateTopic("small", 1, map[string]string{"max.message.bytes": "2000"}); err != nil {
 					t.Fatal(err)
 				}
@@ -139,7 +139,7 @@ func TestNoRecordIsTooLargeForTheDeadLetters(t *testing.T) {
 				x.produce(r, &kgo.Record{Value: []byte("fits")}, job("c", "good", 0))
 				x.start()
 				x.await("the offset advances", time.Minute, func() bool { return x.committed()[0] == 3 })
-				x.once(1)
+				x.wantRanOnce(1)
 				dead := map[string]*kgo.Record{}
 				for _, r := range x.dead() {
 					dead[header(r, deadletter.AttributeSource)] = r
@@ -168,7 +168,7 @@ func TestCopyOfARejectedRecordIsRejected(t *testing.T) {
 	}
 }
 
-func TestOwnHeadersIgnoreASCIICase(t *testing.T) {
+func TestReservedHeadersIgnoreASCIICase(t *testing.T) {
 	t.Parallel()
 	sent := time.Unix(1000, 0)
 	r := &kgo.Record{Topic: "jobs", Timestamp: sent}
@@ -208,7 +208,7 @@ func takeAll(t *testing.T, s queue.Source) (all []*queue.Message) {
 
 // A redriven dead letter keeps its original content and send time. The next redrive receives only the dead letters that
 // were not redriven.
-func TestRedriveSendsBackWhatIsChosen(t *testing.T) {
+func TestRedriveResendsOnlySelectedDeadLetters(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b, err := newBroker(t.Context())
@@ -273,7 +273,7 @@ func TestRedriveSendsBackWhatIsChosen(t *testing.T) {
 }
 
 // The source hides the Claimonce-* headers from handlers, but deadletter.Read must still have access to them.
-func TestReadGetsTheWholeLetterFromTheSource(t *testing.T) {
+func TestReadReturnsAllDeadLetterMetadata(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b, err := newBroker(t.Context())

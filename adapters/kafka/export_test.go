@@ -33,12 +33,12 @@ func (s *Source) MemberID() string {
 func CopyOf(r *kgo.Record, group, topic string) *kgo.Record {
 	s := &Source{cfg: Config{Group: group}}
 	from := &assignedPartition{topicPartition: topicPartition{r.Topic, r.Partition}}
-	return s.copyWithOriginHeaders(&recordDelivery{recordCopy: newRecordData(r), part: from}, topic)
+	return s.copyWithOriginHeaders(&recordDelivery{recordCopy: newRecordCopy(r), part: from}, topic)
 }
 
 // ReadBack returns the original headers, source position and send time that the source decodes from a forwarded record.
 func ReadBack(r *kgo.Record) (original []kgo.RecordHeader, source string, sent time.Time, fault error) {
-	c := newRecordData(r)
+	c := newRecordCopy(r)
 	if c.forwarded == nil {
 		return c.headers, "", c.timestamp, nil
 	}
@@ -63,6 +63,6 @@ func (s *Source) Tune(drain, stallAfter time.Duration) {
 	s.drainTimeoutOverride, s.stallAfter = drain, cmp.Or(stallAfter, s.stallAfter)
 }
 
-// CredibleDue exposes clampDueTime so that a test can check the 12-hour cap without waiting for it, which takes many
+// ClampDueTime exposes clampDueTime so that a test can check the 12-hour cap without waiting for it, which takes many
 // seconds even in fake time.
-var CredibleDue = clampDueTime
+var ClampDueTime = clampDueTime

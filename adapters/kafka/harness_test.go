@@ -32,8 +32,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// A site holds the settings for connecting to a real or fake Kafka cluster.
-type site struct {
+// A clusterConn holds the settings for connecting to a real or fake Kafka cluster.
+type clusterConn struct {
 	brokers []string
 	dial    func(ctx context.Context, network, host string) (net.Conn, error)
 	options []kgo.Opt // applied to every client
@@ -42,7 +42,7 @@ type site struct {
 // A broker is a kfake cluster on an in-memory network, which allows it to run in fake time.
 type broker struct {
 	*kfake.Cluster
-	site
+	clusterConn
 
 	net kfake.VirtualNetwork
 }
@@ -57,7 +57,7 @@ func newBroker(ctx context.Context, opts ...kfake.Opt) (*broker, error) {
 		return nil, fmt.Errorf("kfake: %w", err)
 	}
 	b.Cluster = c
-	b.site = site{
+	b.clusterConn = clusterConn{
 		c.ListenAddrs(), b.net.DialContext,
 		[]kgo.Opt{
 			kgo.Dialer(b.net.DialContext), kgo.MetadataMinAge(100 * time.Millisecond), kgo.DisableClientMetrics(),
@@ -67,13 +67,13 @@ func newBroker(ctx context.Context, opts ...kfake.Opt) (*broker, error) {
 	return b, nil
 }
 
-func (b *broker) config() setup {
+func (b *broker) config() sourceConfig {
 	cfg := kafka.Config{Brokers: b.brokers, Group: "g", DeadLetter: "dead", Options: b.options}
-	return setup{Topic: "work", Config: cfg}
+	return sourceConfig{Topic: "work", Config: cfg}
 }
 
-// A cable is a dialer that can simulate a network failure. Cut closes its connections and makes later dials fail.
-type cable struct {
+// A breakableDialer is a dialer that can simulate a network failure. Cut closes its connections and makes later dials fail.
+type breakableDialer struct {
 	dial func(ctx context.Context, network, host string) (net.Conn, error)
 
 	mu    sync.Mutex
@@ -83,7 +83,7 @@ type cable struct {
 
 var errCut = errors.New("simulated network failure")
 
-func (c *cable) DialContext(ctx context.Context, network, host string) (net.Conn, error) {
+func (c *breakableDialer) DialContext(ctx context.Context, network, host string) (net.Conn, error) {
 	conn, err := c.dial(ctx, network, host)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -97,7 +97,7 @@ func (c *cable) DialContext(ctx context.Context, network, host string) (net.Conn
 	return conn, err
 }
 
-func (c *cable) Cut() {
+func (c *breakableDialer) Cut() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.cut = true
@@ -109,12 +109,12 @@ func (c *cable) Cut() {
 }
 
 // queue adapts the cluster for use by the contract test suite.
-func (b *site) queue(cfg setup) *adaptertest.Queue {
+func (b *clusterConn) queue(cfg sourceConfig) *adaptertest.Queue {
 	var mu sync.Mutex
-	cables := map[queue.Source]*cable{}
+	cables := map[queue.Source]*breakableDialer{}
 	return &adaptertest.Queue{
 		Open: func(ctx context.Context) (queue.Source, error) {
-			c := &cable{dial: b.dial}
+			c := &breakableDialer{dial: b.dial}
 			cfg := cfg
 			cfg.Options = append(append([]kgo.Opt{}, cfg.Options...), kgo.Dialer(c.DialContext))
 			s, err := cfg.checked(ctx)
@@ -143,7 +143,7 @@ func (b *site) queue(cfg setup) *adaptertest.Queue {
 
 // send produces m to topic. It creates a client for each call, because a long-lived client could not be closed once the
 // broker had shut down.
-func (b *site) send(ctx context.Context, topic string, m queue.Message) (string, error) {
+func (b *clusterConn) send(ctx context.Context, topic string, m queue.Message) (string, error) {
 	client, err := kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(b.brokers...), kgo.ProducerBatchMaxBytes(8 << 20), kgo.UnknownTopicRetries(-1),
 	}, b.options...)...)
@@ -166,7 +166,7 @@ func (b *site) send(ctx context.Context, topic string, m queue.Message) (string,
 }
 
 // read returns all records in a topic. It polls repeatedly because a fetch may cover only some of the partitions.
-func (b *site) read(ctx context.Context, topic string) (all []*kgo.Record, err error) {
+func (b *clusterConn) read(ctx context.Context, topic string) (all []*kgo.Record, err error) {
 	client, err := kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(b.brokers...), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(100 * time.Millisecond),
 	}, b.options...)...)
@@ -192,7 +192,7 @@ func (b *site) read(ctx context.Context, topic string) (all []*kgo.Record, err e
 	return all, nil
 }
 
-func (b *site) deadLetters(ctx context.Context, topic string) (all []adaptertest.DeadLetter, err error) {
+func (b *clusterConn) deadLetters(ctx context.Context, topic string) (all []adaptertest.DeadLetter, err error) {
 	records, err := b.read(ctx, topic)
 	for _, r := range records {
 		d := adaptertest.DeadLetter{Message: queue.Message{Body: r.Value}}
@@ -218,22 +218,22 @@ func (b *site) deadLetters(ctx context.Context, topic string) (all []adaptertest
 	return all, err
 }
 
-// A setup holds a source's configuration, including timeouts that only tests can change.
-type setup struct {
+// A sourceConfig holds a source's configuration, including timeouts that only tests can change.
+type sourceConfig struct {
 	kafka.Config
 
 	Topic             string
 	Drain, StallAfter time.Duration
 }
 
-func (c setup) source() *kafka.Source {
+func (c sourceConfig) source() *kafka.Source {
 	s := kafka.Topic(c.Topic, c.Config)
 	s.Tune(c.Drain, c.StallAfter)
 	return s
 }
 
 // checked creates a source and returns it if Check succeeds.
-func (c setup) checked(ctx context.Context) (*kafka.Source, error) {
+func (c sourceConfig) checked(ctx context.Context) (*kafka.Source, error) {
 	s := c.source()
 	if err := s.Check(ctx); err != nil {
 		return nil, errors.Join(err, s.Close(ctx))
@@ -264,25 +264,25 @@ func (w stallWriter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// register is a minimal in-memory store, defined here because adapters do not depend on any store implementation.
-type register struct {
+// mapStore is a minimal in-memory store, defined here because adapters do not depend on any store implementation.
+type mapStore struct {
 	mu  sync.Mutex
 	all map[string]store.Record
 }
 
-func newRegister() *register { return &register{all: map[string]store.Record{}} }
+func newMapStore() *mapStore { return &mapStore{all: map[string]store.Record{}} }
 
-func (*register) Describe() store.Capabilities { return store.Capabilities{} }
+func (*mapStore) Describe() store.Capabilities { return store.Capabilities{} }
 
 // Load implements [store.Store].
-func (r *register) Load(_ context.Context, key dedupe.Key) (store.Record, error) {
+func (r *mapStore) Load(_ context.Context, key dedupe.Key) (store.Record, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.all[key.StoreID()].Clone(), nil
 }
 
 // CompareAndSwap implements [store.Store].
-func (r *register) CompareAndSwap(
+func (r *mapStore) CompareAndSwap(
 	_ context.Context, key dedupe.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
 	r.mu.Lock()

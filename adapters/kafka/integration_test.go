@@ -33,7 +33,7 @@ import (
 
 // server is a real Apache Kafka cluster and an admin client for it.
 type server struct {
-	site
+	clusterConn
 
 	admin *kadm.Client
 }
@@ -42,7 +42,7 @@ func newServer(t *testing.T) *server {
 	t.Helper()
 	var d net.Dialer
 	x := &server{
-		site: site{
+		clusterConn: clusterConn{
 			addresses(t, "CLAIMONCE_KAFKA_BROKERS"), d.DialContext,
 			[]kgo.Opt{kgo.MetadataMinAge(100 * time.Millisecond), kgo.DisableClientMetrics()},
 		},
@@ -67,12 +67,12 @@ func protocols() map[string][]kgo.Opt {
 	}
 }
 
-// fresh creates new topics and returns a configuration that reads them with a new group. It also shortens the session
+// newConfig creates new topics and returns a configuration that reads them with a new group. It also shortens the session
 // timeout on the broker, because the newer group protocol treats that as a group setting rather than a client option.
-func (s *server) fresh(t *testing.T, partitions int32, options []kgo.Opt) setup {
+func (s *server) newConfig(t *testing.T, partitions int32, options []kgo.Opt) sourceConfig {
 	t.Helper()
 	id := rand.Text()
-	cfg := setup{Topic: "work-" + id, Config: kafka.Config{
+	cfg := sourceConfig{Topic: "work-" + id, Config: kafka.Config{
 		Brokers: s.brokers, Group: "g-" + id,
 		DeadLetter: "dead-" + id, Retry: "retry-" + id,
 		Options: append(append([]kgo.Opt{}, s.options...), options...),
@@ -82,7 +82,7 @@ func (s *server) fresh(t *testing.T, partitions int32, options []kgo.Opt) setup 
 		if topic != cfg.Topic {
 			n = 1
 		}
-		newTopics(t, s.admin, topic, n, nil)
+		newPartitionedTopic(t, s.admin, topic, n, nil)
 	}
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	r := kmsg.NewIncrementalAlterConfigsRequestResource()
@@ -133,7 +133,7 @@ func TestServerContract(t *testing.T) {
 			x := newServer(t)
 			adaptertest.Run(t, adaptertest.Harness{
 				New: func(context.Context) (*adaptertest.Queue, error) {
-					return x.queue(x.fresh(t, 1, options)), nil
+					return x.queue(x.newConfig(t, 1, options)), nil
 				},
 				VisibilityTimeout: 5 * time.Second, Resolution: time.Second,
 				OrderedGroups: true, BinaryBodies: true, EmptyAttributeValues: true, UntypedAttributes: true,
@@ -144,17 +144,17 @@ func TestServerContract(t *testing.T) {
 	}
 }
 
-func serverTeam(t *testing.T, partitions int32, options []kgo.Opt) (*team, *server) {
+func serverFixture(t *testing.T, partitions int32, options []kgo.Opt) (*fixture, *server) {
 	t.Helper()
 	x := newServer(t)
-	return teamOn(t, &broker{site: x.site}, x.fresh(t, partitions, options)), x
+	return newFixtureOn(t, &broker{clusterConn: x.clusterConn}, x.newConfig(t, partitions, options)), x
 }
 
 // A real broker accepts a large offset map: the first of 14,000 records is stuck, and two thirds of the rest are
 // finished.
-func TestServerTakesTheMap(t *testing.T) {
+func TestServerAcceptsLargeOffsetMap(t *testing.T) {
 	t.Parallel()
-	x, _ := serverTeam(t, 1, protocols()["classic"])
+	x, _ := serverFixture(t, 1, protocols()["classic"])
 	x.cfg.Workers = 64
 	x.kafka.MaxRecords = 20_000
 	end := make(chan struct{})
@@ -182,7 +182,7 @@ func TestServerTakesTheMap(t *testing.T) {
 	x.await("two thirds are done", time.Minute, func() bool { return len(x.ran()) == 9333 })
 	var metadata string
 	x.await("the map is committed", time.Minute, func() bool {
-		x.ask(func(admin *kadm.Client) {
+		x.withAdmin(func(admin *kadm.Client) {
 			offsets, err := admin.FetchOffsets(t.Context(), x.kafka.Group)
 			if err != nil {
 				t.Fatal(err)
@@ -194,13 +194,13 @@ func TestServerTakesTheMap(t *testing.T) {
 	})
 	close(end)
 	x.await("all are done", time.Minute, func() bool { return x.committed()[0] == 14_000 })
-	x.once(14_000)
+	x.wantRanOnce(14_000)
 }
 
 // Records from an aborted transaction are not processed, and the committed offset advances past them.
 func TestServerAbortedRecordsAreNotRun(t *testing.T) {
 	t.Parallel()
-	x, _ := serverTeam(t, 1, protocols()["classic"])
+	x, _ := serverFixture(t, 1, protocols()["classic"])
 	x.start()
 	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(x.brokers...), kgo.TransactionalID(x.kafka.Group)},
 		x.options...)...)
@@ -224,7 +224,7 @@ func TestServerAbortedRecordsAreNotRun(t *testing.T) {
 		}
 	}
 	x.await("the offset is past the last record", time.Minute, func() bool { return x.committed()[0] >= 11 })
-	x.once(6)
+	x.wantRanOnce(6)
 	if ran := x.ran(); ran["t-10"] > 0 {
 		t.Errorf("got %v, want no records from the aborted transaction", ran)
 	}
@@ -232,18 +232,18 @@ func TestServerAbortedRecordsAreNotRun(t *testing.T) {
 
 // A recreated topic has different records at the same offsets. The worker reports that the topic was recreated, and
 // processes all of the new records after a restart.
-func TestServerTopicMadeAnew(t *testing.T) {
+func TestServerRecreatedTopicIsConsumedAfterRestart(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
-	x, srv := serverTeam(t, 1, protocols()["classic"])
+	x, srv := serverFixture(t, 1, protocols()["classic"])
 	w := x.start()
-	x.jobs(0, 50)
+	x.produceJobs(0, 50)
 	x.await("all jobs are done", time.Minute, func() bool { return x.committed()[0] == 50 })
 	topic := x.kafka.Topic
 	if _, err := srv.admin.DeleteTopic(t.Context(), topic); err != nil {
 		t.Fatal(err)
 	}
-	newTopics(t, srv.admin, topic, 1, nil)
+	newPartitionedTopic(t, srv.admin, topic, 1, nil)
 	x.await("the worker reports the recreated topic", 2*time.Minute, func() bool {
 		err := w.worker.Health().ReceiveErr
 		return errors.Is(err, queue.ErrMisconfigured) && strings.Contains(err.Error(), "restart the worker")
@@ -252,15 +252,15 @@ func TestServerTopicMadeAnew(t *testing.T) {
 	x.start()
 	x.produce(job("a", "new-1", 0), job("b", "new-2", 0))
 	x.await("the new jobs are done", time.Minute, func() bool { return x.committed()[0] == 2 })
-	x.once(52)
+	x.wantRanOnce(52)
 }
 
 // Check reports each missing permission in turn, as the test grants them one by one.
-func TestServerRights(t *testing.T) {
+func TestServerMissingPermissionsAreReported(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	x := newServer(t)
-	cfg := x.fresh(t, 1, nil)
+	cfg := x.newConfig(t, 1, nil)
 	cfg.Retry = ""
 	cfg.Brokers = addresses(t, "CLAIMONCE_KAFKA_SASL_BROKERS")
 	cfg.Options = append(cfg.Options, kgo.SASL(plain.Auth{User: "restricted", Pass: "restricted-secret"}.AsMechanism()))
@@ -310,8 +310,8 @@ func TestServerRights(t *testing.T) {
 	_ = src.Close(t.Context())
 }
 
-// node runs kafka.sh, the script that manages the test brokers, with the given arguments.
-func node(t *testing.T, args ...string) {
+// runKafkaScript runs kafka.sh, the script that manages the test brokers, with the given arguments.
+func runKafkaScript(t *testing.T, args ...string) {
 	t.Helper()
 	script, err := filepath.Abs(filepath.Join("..", "..", "tests", "tools", "kafka", "kafka.sh"))
 	if err != nil {
@@ -330,11 +330,11 @@ func node(t *testing.T, args ...string) {
 // same brokers.
 //
 //nolint:paralleltest // see above
-func TestServerDiesAndComesBack(t *testing.T) {
+func TestServerRestartDoesNotLoseOrRepeatWork(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for name, options := range protocols() {
 		t.Run(name, func(t *testing.T) {
-			x, _ := serverTeam(t, 4, options)
+			x, _ := serverFixture(t, 4, options)
 			x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
 				<-time.After(5 * time.Millisecond)
 				return ctx.Err()
@@ -342,16 +342,16 @@ func TestServerDiesAndComesBack(t *testing.T) {
 			x.start()
 			x.start()
 			for p := range int32(4) {
-				x.jobs(p, 1500)
+				x.produceJobs(p, 1500)
 			}
 			x.await("processing has started", time.Minute, func() bool { return len(x.ran()) > 500 })
-			node(t, "kill", "1")
-			node(t, "start", "1")
+			runKafkaScript(t, "kill", "1")
+			runKafkaScript(t, "start", "1")
 			x.await("all are done", 3*time.Minute, func() bool {
 				c := x.committed()
 				return c[0] == 1500 && c[1] == 1500 && c[2] == 1500 && c[3] == 1500
 			})
-			x.once(6000)
+			x.wantRanOnce(6000)
 		})
 	}
 }
@@ -364,9 +364,9 @@ func TestServerAddsATopicInARollingDeploy(t *testing.T) {
 	for name, options := range protocols() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			x, server := serverTeam(t, 2, options)
+			x, server := serverFixture(t, 2, options)
 			more := "more-" + x.kafka.Topic
-			newTopics(t, server.admin, more, 2, nil)
+			newPartitionedTopic(t, server.admin, more, 2, nil)
 			topics := make(chan string, 10) // receives m.Topic on each attempt of the job "slow"
 			x.handle = func(_ context.Context, op *dedupe.Operation, m *queue.Message) error {
 				if op.Key().ID != "slow" {
@@ -389,7 +389,7 @@ func TestServerAddsATopicInARollingDeploy(t *testing.T) {
 			x.await("the new topic is read", time.Minute, func() bool { return len(x.ran()) == 3 && len(topics) == 1 })
 			old.stop()
 			x.await("the retry is dead-lettered", 2*time.Minute, func() bool { return len(x.dead()) == 1 })
-			x.once(3)
+			x.wantRanOnce(3)
 			if got := []string{<-topics, <-topics}; !slices.Equal(got, []string{more, more}) {
 				t.Errorf("got the topics %q, want %s twice", got, more)
 			}
@@ -399,7 +399,7 @@ func TestServerAddsATopicInARollingDeploy(t *testing.T) {
 }
 
 // redriveOnlyTo checks that the single dead letter can be redriven to topic, but not to the worker's primary topic.
-func (x *team) redriveOnlyTo(topic string) {
+func (x *fixture) redriveOnlyTo(topic string) {
 	x.t.Helper()
 	ctx, cancel := context.WithTimeout(x.t.Context(), time.Minute)
 	defer cancel()
@@ -423,10 +423,10 @@ func (x *team) redriveOnlyTo(topic string) {
 // decompressed, and one whose zstd window is too large.
 func TestServerUnreadableBatchBecomesAStub(t *testing.T) {
 	basetest.SkipIfShort(t)
-	x, _ := serverTeam(t, 1, nil)
-	x.passesUnreadable(22<<20, kgo.ProducerBatchCompression(kgo.ZstdCompression()))
-	x, _ = serverTeam(t, 1, nil)
-	x.passesUnreadable(1000, kgo.WithCompressor(wideWindow{}))
+	x, _ := serverFixture(t, 1, nil)
+	x.wantUnreadableSkipped(22<<20, kgo.ProducerBatchCompression(kgo.ZstdCompression()))
+	x, _ = serverFixture(t, 1, nil)
+	x.wantUnreadableSkipped(1000, kgo.WithCompressor(wideWindow{}))
 }
 
 // wideWindow writes a valid zstd frame (RFC 8878) that requires a 128 MiB window, as compression level 22 does.

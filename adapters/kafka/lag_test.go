@@ -17,7 +17,7 @@ import (
 )
 
 // beginTransaction writes n records to the first partition, and returns the function that ends their transaction.
-func (x *team) beginTransaction(name string, n int) (end func(kgo.TransactionEndTry)) {
+func (x *fixture) beginTransaction(name string, n int) (end func(kgo.TransactionEndTry)) {
 	x.t.Helper()
 	client, err := kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(x.brokers...), kgo.TransactionalID(x.kafka.Topic + name),
@@ -42,7 +42,7 @@ func (x *team) beginTransaction(name string, n int) (end func(kgo.TransactionEnd
 
 // wantNoLagAroundTransactions checks that committed, open and aborted transactions leave no lag. It works with both
 // real and fake brokers.
-func (x *team) wantNoLagAroundTransactions(level kgo.IsolationLevel) {
+func (x *fixture) wantNoLagAroundTransactions(level kgo.IsolationLevel) {
 	x.t.Helper()
 	x.kafka.Retry = ""
 	x.kafka.Options = append(x.kafka.Options, kgo.FetchIsolationLevel(level))
@@ -64,7 +64,7 @@ func (x *team) wantNoLagAroundTransactions(level kgo.IsolationLevel) {
 	wantIdleAt("open", readable)
 	end(kgo.TryAbort)
 	wantIdleAt("aborted", 15)
-	x.once(effects)
+	x.wantRanOnce(effects)
 	if dead := x.dead(); len(dead) > 0 {
 		x.t.Errorf("got %d dead letters, want none, because transaction markers are not messages", len(dead))
 	}
@@ -73,7 +73,7 @@ func (x *team) wantNoLagAroundTransactions(level kgo.IsolationLevel) {
 func TestTransactionsLeaveNoLag(t *testing.T) {
 	t.Parallel()
 	for _, level := range []kgo.IsolationLevel{kgo.ReadCommitted(), kgo.ReadUncommitted()} {
-		synctest.Test(t, func(t *testing.T) { newTeam(t, 1).wantNoLagAroundTransactions(level) })
+		synctest.Test(t, func(t *testing.T) { newFixture(t, 1).wantNoLagAroundTransactions(level) })
 	}
 }
 
@@ -81,8 +81,8 @@ func TestRecordsBehindAHangingTransactionCountAsLag(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1, kfake.BrokerConfigs(map[string]string{"transaction.max.timeout.ms": "3600000"}))
-		x.jobs(0, 1)
+		x := newFixture(t, 1, kfake.BrokerConfigs(map[string]string{"transaction.max.timeout.ms": "3600000"}))
+		x.produceJobs(0, 1)
 		w := x.start()
 		x.options = append(slices.Clip(x.options), kgo.TransactionTimeout(time.Hour))
 		end := x.beginTransaction("hangs", 1)
@@ -101,8 +101,8 @@ func TestRecordsBehindAHangingTransactionCountAsLag(t *testing.T) {
 func TestDeletedRecordsLeaveNoLag(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
-		x.jobs(0, 1)
+		x := newFixture(t, 1)
+		x.produceJobs(0, 1)
 		w := x.start()
 		x.await("the record is done", time.Minute, func() bool { return x.committed()[0] == 1 })
 		w.stop()
@@ -118,11 +118,11 @@ func TestDeletedRecordsLeaveNoLag(t *testing.T) {
 	})
 }
 
-func TestFinishedRecordsDoNotCountAfterAnOpenOneIsDeleted(t *testing.T) {
+func TestDepthExcludesFinishedRecordsAfterUnfinishedOneIsDeleted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
-		x.jobs(0, 4)
+		x := newFixture(t, 1)
+		x.produceJobs(0, 4)
 		s := x.kafka.source()
 		wantDeliveries(t, s, map[int]queue.Disposition{0: queue.Nacked, 3: queue.Nacked}, 0, 1, 2, 3)
 		closeAfterLongDrain(t, s)

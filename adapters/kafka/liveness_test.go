@@ -22,31 +22,31 @@ import (
 
 // Restarting a worker does not help if the broker is failing or the worker is legitimately waiting. The liveness check
 // must therefore keep passing, even if one of these conditions lasts half an hour.
-func TestLiveWhateverTheBrokerDoes(t *testing.T) {
+func TestWorkerStaysLiveDuringBrokerFailuresAndLongWaits(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	group := []kmsg.Key{kmsg.Heartbeat, kmsg.JoinGroup, kmsg.SyncGroup, kmsg.FindCoordinator}
-	for name, begins := range map[string]func(*team, *member){
-		"network is down":     func(_ *team, m *member) { m.cable.Cut() },
-		"fetches hang":        func(x *team, _ *member) { x.mute(kmsg.Fetch) },
-		"group requests hang": func(x *team, _ *member) { x.mute(group...) },
-		"all requests hang": func(x *team, _ *member) {
+	for name, begins := range map[string]func(*fixture, *member){
+		"network is down":     func(_ *fixture, m *member) { m.cable.Cut() },
+		"fetches hang":        func(x *fixture, _ *member) { x.mute(kmsg.Fetch) },
+		"group requests hang": func(x *fixture, _ *member) { x.mute(group...) },
+		"all requests hang": func(x *fixture, _ *member) {
 			x.mute(append(group, kmsg.Fetch, kmsg.Metadata, kmsg.OffsetCommit, kmsg.ApiVersions)...)
 		},
-		"more workers than partitions": func(x *team, _ *member) { x.start() },
-		"long-running handlers": func(x *team, _ *member) {
+		"more workers than partitions": func(x *fixture, _ *member) { x.start() },
+		"long-running handlers": func(x *fixture, _ *member) {
 			x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
-				return first(ctx, nil, 40*time.Minute)
+				return blockUntil(ctx, nil, 40*time.Minute)
 			}
-			x.jobs(0, 100)
+			x.produceJobs(0, 100)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				x := newTeam(t, 1)
+				x := newFixture(t, 1)
 				w := x.start()
-				x.jobs(0, 10)
+				x.produceJobs(0, 10)
 				x.await("the first jobs are done", time.Minute, func() bool { return x.committed()[0] == 10 })
 				begins(x, w)
 				for minute := range 30 {
@@ -64,10 +64,10 @@ func TestLiveWhateverTheBrokerDoes(t *testing.T) {
 
 // A worker stays unready for as long as one of its partitions is unreadable, even though fetches from the others
 // succeed.
-func TestUnreadablePartitionStaysInHealth(t *testing.T) {
+func TestUnreadablePartitionKeepsWorkerUnready(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 2)
+		x := newFixture(t, 2)
 		w := x.start()
 		x.Fault(kfake.Fault{
 			Keys: []kmsg.Key{kmsg.Fetch}, Topic: "jobs", Partitions: []int32{1},
@@ -87,7 +87,7 @@ func TestUnreadablePartitionStaysInHealth(t *testing.T) {
 // LastPoll must include a monotonic clock reading, because times without one are compared by the wall clock. If the
 // system clock were then set back, the latest poll would appear older than earlier ones, and an idle worker would be
 // considered stalled and be killed.
-func TestLastPollOutlivesTheWallClock(t *testing.T) {
+func TestLastPollUsesMonotonicClock(t *testing.T) {
 	t.Parallel()
 	b, err := newBroker(t.Context())
 	if err != nil {
@@ -110,10 +110,10 @@ func TestLastPollOutlivesTheWallClock(t *testing.T) {
 }
 
 // A restarted worker would hit the same corrupt batch, and each restart would interrupt the other partitions.
-func TestBatchThatWaitsForItsStubLeavesTheWorkerLive(t *testing.T) {
+func TestWorkerStaysLiveWhenCorruptBatchCannotBeDeadLettered(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.Fault(kfake.Fault{
 			Keys: []kmsg.Key{kmsg.Produce}, Topic: "dead", Err: kerr.TopicAuthorizationFailed, Count: -1,
 		})
@@ -127,12 +127,12 @@ func TestBatchThatWaitsForItsStubLeavesTheWorkerLive(t *testing.T) {
 }
 
 // A restart would fail while the topic is missing, and would stop the worker's other topics too.
-func TestRecreatedTopicEndsLivenessButADeletedOneDoesNot(t *testing.T) {
+func TestLivenessFailsForRecreatedButNotDeletedTopic(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		w := x.start()
-		x.jobs(0, 1)
+		x.produceJobs(0, 1)
 		x.await("the record has run", time.Minute, func() bool { return x.committed()[0] == 1 })
 		if err := x.DeleteTopic("jobs"); err != nil {
 			t.Fatal(err)
@@ -151,10 +151,10 @@ func TestRecreatedTopicEndsLivenessButADeletedOneDoesNot(t *testing.T) {
 	})
 }
 
-func TestThrottledLoginIsNoMisconfiguration(t *testing.T) {
+func TestThrottledLoginIsNotAConfigurationError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1, kfake.EnableSASL(), kfake.Superuser("PLAIN", "me", "right"))
+		x := newFixture(t, 1, kfake.EnableSASL(), kfake.Superuser("PLAIN", "me", "right"))
 		x.kafka.Options = append(x.kafka.Options, kgo.SASL(plain.Auth{User: "me", Pass: "right"}.AsMechanism()))
 		end := time.Now().Add(time.Minute)
 		x.ControlKey(int16(kmsg.SASLAuthenticate), func(r kmsg.Request) (kmsg.Response, error, bool) {
@@ -180,17 +180,17 @@ func TestThrottledLoginIsNoMisconfiguration(t *testing.T) {
 }
 
 // A partition's lag stays up to date even if its records are fetched long before they are processed.
-func TestLagOfASlowWorker(t *testing.T) {
+func TestSlowWorkerKeepsEndOffsetUpToDate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
-			return first(ctx, nil, time.Second)
+			return blockUntil(ctx, nil, time.Second)
 		}
 		w := x.start()
-		x.jobs(0, 10_000)
+		x.produceJobs(0, 10_000)
 		time.Sleep(30 * time.Second)
-		x.jobs(0, 10_000)
+		x.produceJobs(0, 10_000)
 		time.Sleep(30 * time.Second)
 		if p := w.source.Partitions()[0]; p.End != 20_000 {
 			t.Errorf("got %+v, want an end offset of 20000", p)
@@ -210,7 +210,7 @@ func (b *broker) mute(keys ...kmsg.Key) {
 
 // A broker that accepts requests but never responds must not block records with other keys or prevent the worker from
 // shutting down.
-func TestMuteBrokerHoldsUpNothing(t *testing.T) {
+func TestUnresponsiveBrokerDoesNotBlockOtherKeysOrShutdown(t *testing.T) {
 	t.Parallel()
 	for name, keys := range map[string][]kmsg.Key{
 		"produce": {kmsg.Produce}, "commit": {kmsg.OffsetCommit},
@@ -223,9 +223,9 @@ func TestMuteBrokerHoldsUpNothing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				x := newTeam(t, 1)
+				x := newFixture(t, 1)
 				w := x.start()
-				x.jobs(0, 10)
+				x.produceJobs(0, 10)
 				x.await("the first jobs are done", time.Minute, func() bool { return x.committed()[0] == 10 })
 				bad := job("b", "bad", 0)
 				bad.Headers = nil
@@ -245,10 +245,10 @@ func TestMuteBrokerHoldsUpNothing(t *testing.T) {
 }
 
 // Draining uses up most of the shutdown timeout, so the final commit must give up sooner than usual.
-func TestStopEndsWellAfterALongDrainBesideAMuteBroker(t *testing.T) {
+func TestShutdownSucceedsAfterLongDrainWithUnresponsiveBroker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x, free := newTeam(t, 2), make(chan struct{})
+		x, free := newFixture(t, 2), make(chan struct{})
 		x.handle = func(_ context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if op.Key().ID == "p1-0" {
 				<-free
@@ -256,10 +256,10 @@ func TestStopEndsWellAfterALongDrainBesideAMuteBroker(t *testing.T) {
 			return nil
 		}
 		w := x.start()
-		x.jobs(1, 1)
+		x.produceJobs(1, 1)
 		time.Sleep(time.Minute)
 		x.mute(kmsg.OffsetCommit, kmsg.Heartbeat, kmsg.LeaveGroup)
-		x.jobs(0, 10)
+		x.produceJobs(0, 10)
 		time.Sleep(time.Second)
 		w.cancel()
 		<-w.over // The test fails if Run returns an error.
@@ -269,22 +269,22 @@ func TestStopEndsWellAfterALongDrainBesideAMuteBroker(t *testing.T) {
 }
 
 // A stalled partition is logged at regular intervals until its offset advances.
-func TestPositionThatStandsStill(t *testing.T) {
+func TestStalledPartitionIsLoggedUntilItAdvances(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 2)
+		x := newFixture(t, 2)
 		var told []stall
 		x.kafka.Logger = onStall(func(p stall) { told = append(told, p) })
 		free := make(chan struct{})
 		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if op.Key().ID == "p1-3" {
-				return first(ctx, free, time.Hour)
+				return blockUntil(ctx, free, time.Hour)
 			}
 			return nil
 		}
 		w := x.start()
-		x.jobs(0, 10)
-		x.jobs(1, 10)
+		x.produceJobs(0, 10)
+		x.produceJobs(1, 10)
 		time.Sleep(10*time.Minute + 5*time.Second)
 		close(free)
 		time.Sleep(11 * time.Minute)
@@ -297,10 +297,10 @@ func TestPositionThatStandsStill(t *testing.T) {
 }
 
 // Dead-lettering keeps working after the dead-letter topic is deleted and recreated.
-func TestDeadLetterTopicMadeAnew(t *testing.T) {
+func TestDeadLetterTopicCanBeRecreated(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.start()
 		for i := range int64(2) {
 			bad := job("b", "bad", 0)
@@ -318,18 +318,18 @@ func TestDeadLetterTopicMadeAnew(t *testing.T) {
 
 // A consumer that is backing off after a failed Receive does not count as paused, so a stalled partition is still
 // logged while another partition is unreadable.
-func TestPositionThatStandsStillBesideAFault(t *testing.T) {
+func TestStallIsLoggedWhileAnotherPartitionIsUnreadable(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 2)
+		x := newFixture(t, 2)
 		told := 0
 		x.kafka.Logger = onStall(func(stall) { told++ })
 		x.handle = func(context.Context, *dedupe.Operation, *queue.Message) error {
 			return dedupe.RetryAfter(errors.New("later"), 3*time.Hour)
 		}
 		w := x.start()
-		x.jobs(0, 1)
+		x.produceJobs(0, 1)
 		time.Sleep(10 * time.Second)
 		x.Fault(kfake.Fault{
 			Keys: []kmsg.Key{kmsg.Fetch}, Topic: "jobs", Partitions: []int32{1},

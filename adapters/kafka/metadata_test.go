@@ -47,7 +47,7 @@ func TestRetentionIsKnownWithoutADeadLetterTopic(t *testing.T) {
 }
 
 // The default window follows the topic's retention, but old records keep the window that they were written with.
-func TestReplayAfterALongerRetentionRunsNothingAgain(t *testing.T) {
+func TestReplayAfterRetentionIncreaseDoesNotRerunOperations(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
 	for name, c := range map[string]struct {
@@ -60,18 +60,18 @@ func TestReplayAfterALongerRetentionRunsNothingAgain(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				x := newTeam(t, 1)
+				x := newFixture(t, 1)
 				x.cfg.Recovery = dedupe.AtMostOnce()
-				x.retain(3 * day)
+				x.setRetention(3 * day)
 				first := x.start()
-				x.jobs(0, 1)
+				x.produceJobs(0, 1)
 				atTheEnd := func() bool { return x.committed()[0] == 1 }
 				x.await("the job is done", time.Minute, atTheEnd)
 				first.stop()
 
-				x.retain(c.retention)
+				x.setRetention(c.retention)
 				<-time.After(c.replayAfter)
-				x.ask(func(admin *kadm.Client) {
+				x.withAdmin(func(admin *kadm.Client) {
 					var start kadm.Offsets
 					start.AddOffset(x.kafka.Topic, 0, 0, -1)
 					if err := admin.CommitAllOffsets(t.Context(), x.kafka.Group, start); err != nil {
@@ -80,7 +80,7 @@ func TestReplayAfterALongerRetentionRunsNothingAgain(t *testing.T) {
 				})
 				x.start()
 				x.await("the job is read again", time.Minute, atTheEnd)
-				x.once(1)
+				x.wantRanOnce(1)
 				dead := x.dead()
 				if len(dead) != c.deadLetters {
 					t.Errorf("got %d dead letters, want %d", len(dead), c.deadLetters)
@@ -95,10 +95,10 @@ func TestReplayAfterALongerRetentionRunsNothingAgain(t *testing.T) {
 	}
 }
 
-func TestOldTimestampOfANewRecordIsExplained(t *testing.T) {
+func TestDeadLetterExplainsBackdatedRecordTimestamp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		record := job("refund", "refund", 0)
 		record.Timestamp = time.Now().AddDate(0, -2, 0) // the time of the purchase
 		x.produce(record)
@@ -116,10 +116,10 @@ func TestOldTimestampOfANewRecordIsExplained(t *testing.T) {
 	})
 }
 
-// retain sets the retention period of the topic that the workers consume.
-func (x *team) retain(d time.Duration) {
+// setRetention sets the retention period of the topic that the workers consume.
+func (x *fixture) setRetention(d time.Duration) {
 	x.t.Helper()
-	x.ask(func(admin *kadm.Client) {
+	x.withAdmin(func(admin *kadm.Client) {
 		change := []kadm.AlterConfig{{Name: "retention.ms", Value: new(strconv.FormatInt(d.Milliseconds(), 10))}}
 		if _, err := admin.AlterTopicConfigs(x.t.Context(), change, x.kafka.Topic); err != nil {
 			x.t.Fatal(err)
@@ -130,17 +130,17 @@ func (x *team) retain(d time.Duration) {
 // A group that has lost its committed offsets rereads the whole topic but does not run any operation twice.
 // Reported elsewhere: the group's offsets expired, and the whole topic was read again.
 // https://github.com/dpkp/kafka-python/issues/612
-func TestForgottenPositionsRunNothingAgain(t *testing.T) {
+func TestLostOffsetsDoNotRerunOperations(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 2)
+		x := newFixture(t, 2)
 		w := x.start()
-		x.jobs(0, 500)
-		x.jobs(1, 500)
+		x.produceJobs(0, 500)
+		x.produceJobs(1, 500)
 		end := func() bool { c := x.committed(); return c[0] == 500 && c[1] == 500 }
 		x.await("all are done", time.Minute, end)
 		w.stop()
-		x.ask(func(admin *kadm.Client) {
+		x.withAdmin(func(admin *kadm.Client) {
 			if _, err := admin.DeleteGroup(t.Context(), "g"); err != nil {
 				t.Fatal(err)
 			}
@@ -148,12 +148,12 @@ func TestForgottenPositionsRunNothingAgain(t *testing.T) {
 		time.Sleep(6 * 24 * time.Hour)
 		x.start()
 		x.await("all records are reread", time.Minute, end)
-		x.once(1000)
+		x.wantRanOnce(1000)
 	})
 }
 
 // A dedupe window shorter than the topic's retention is rejected at startup.
-func TestWindowMustOutliveTheTopic(t *testing.T) {
+func TestWindowMustExceedTopicRetention(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		topic  map[string]string
@@ -185,7 +185,7 @@ func TestWindowMustOutliveTheTopic(t *testing.T) {
 				cfg := b.config()
 				cfg.Topic = "kept"
 				src := cfg.source()
-				w, err := workertest.NewConsumer("job", src, newRegister(), consumer.Raw(nothing), consumer.Config{
+				w, err := workertest.NewConsumer("job", src, newMapStore(), consumer.Raw(noopHandler), consumer.Config{
 					Recovery: dedupe.AtLeastOnce(), Dedupe: dedupe.Config{Window: c.window},
 				})
 				if err != nil {
@@ -204,7 +204,7 @@ func TestWindowMustOutliveTheTopic(t *testing.T) {
 	}
 }
 
-func TestCheckWarnsOfHiddenSettingsAndShortLivedDeadLetters(t *testing.T) {
+func TestCheckWarnsAboutUnreadableConfigAndShortDeadLetterRetention(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b, err := newBroker(t.Context())

@@ -14,24 +14,24 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
-// rejectOffsets makes OffsetFetch requests fail for the given partitions, or for all partitions if none are given.
-func (x *team) rejectOffsets(partitions ...int32) (end func()) {
+// failOffsetFetches makes OffsetFetch requests fail for the given partitions, or for all partitions if none are given.
+func (x *fixture) failOffsetFetches(partitions ...int32) (end func()) {
 	return x.Fault(kfake.Fault{
 		Keys: []kmsg.Key{kmsg.OffsetFetch}, Topic: "jobs", Partitions: partitions,
 		Err: kerr.TopicAuthorizationFailed, Count: -1,
 	}).Remove
 }
 
-func TestPartitionResumesAfterARejectionOfItsOffset(t *testing.T) {
+func TestPartitionResumesAfterOffsetFetchFailure(t *testing.T) {
 	t.Parallel()
 	for _, lasts := range []time.Duration{3 * time.Second, 12 * time.Second, 7 * time.Minute} {
 		t.Run(lasts.String(), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				x := newTeam(t, 2)
-				end := x.rejectOffsets(0)
-				x.jobs(0, 1)
-				x.jobs(1, 1)
+				x := newFixture(t, 2)
+				end := x.failOffsetFetches(0)
+				x.produceJobs(0, 1)
+				x.produceJobs(1, 1)
 				w := x.start()
 				time.Sleep(lasts)
 				h := w.worker.Health()
@@ -49,7 +49,7 @@ func TestPartitionResumesAfterARejectionOfItsOffset(t *testing.T) {
 	}
 }
 
-func TestRejectedOffsetInARebalanceStopsOnlyTheNewPartition(t *testing.T) {
+func TestOffsetFetchFailureInRebalanceBlocksOnlyNewPartition(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		broker  *kversion.Versions
@@ -61,20 +61,20 @@ func TestRejectedOffsetInARebalanceStopsOnlyTheNewPartition(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				x := newTeam(t, 2, kfake.MaxVersions(c.broker))
+				x := newFixture(t, 2, kfake.MaxVersions(c.broker))
 				x.kafka.Options = append(x.kafka.Options, c.options...)
 				stays, leaves := x.start(), x.start()
 				time.Sleep(time.Minute)
 				mine := stays.source.Partitions()[0].Partition
-				x.jobs(1-mine, 5)
+				x.produceJobs(1-mine, 5)
 				time.Sleep(5 * time.Second)
-				end := x.rejectOffsets()
+				end := x.failOffsetFetches()
 				leaves.stop()
 				time.Sleep(time.Minute)
 				x.batch(0, 1, 5)
 				x.batch(1, 1, 5)
 				x.await("the old partition advances", time.Minute, func() bool { return x.committed()[mine] == 5 })
-				x.once(10)
+				x.wantRanOnce(10)
 				end()
 				x.await("the new partition advances", time.Minute, func() bool { return x.committed()[1-mine] == 10 })
 				stays.stop()
@@ -86,25 +86,25 @@ func TestRejectedOffsetInARebalanceStopsOnlyTheNewPartition(t *testing.T) {
 	}
 }
 
-func TestLateOffsetIsCheckedForALostEndOfTheLog(t *testing.T) {
+func TestDelayedOffsetFetchStillDetectsLogTruncation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
-		x.jobs(0, 3)
+		x := newFixture(t, 1)
+		x.produceJobs(0, 3)
 		x.ShufflePartitionLeaders()
 		x.batch(0, 1, 4)
-		x.ask(func(admin *kadm.Client) {
+		x.withAdmin(func(admin *kadm.Client) {
 			var all kadm.Offsets
 			all.AddOffset("jobs", 0, 5, 0) // The first leader had two more records.
 			if err := admin.CommitAllOffsets(t.Context(), "g", all); err != nil {
 				t.Fatal(err)
 			}
 		})
-		end := x.rejectOffsets()
+		end := x.failOffsetFetches()
 		x.start()
 		time.Sleep(time.Minute)
 		end()
 		x.await("all are done", time.Minute, func() bool { return x.committed()[0] == 7 })
-		x.once(4)
+		x.wantRanOnce(4)
 	})
 }

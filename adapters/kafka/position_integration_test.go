@@ -21,7 +21,7 @@ func TestServerTransactionsLeaveNoLag(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			x, _ := serverTeam(t, 1, nil)
+			x, _ := serverFixture(t, 1, nil)
 			x.wantNoLagAroundTransactions(level)
 		})
 	}
@@ -38,7 +38,7 @@ func TestServerRebalanceBehindAMillionFinishedRecords(t *testing.T) {
 	if basetest.Race { // Timings are meaningless under the race detector, so only check the deliveries.
 		finished /= 10
 	}
-	x, _ := serverTeam(t, 1, nil)
+	x, _ := serverFixture(t, 1, nil)
 	old := x.kafka.source()
 	x.produce(job("open", "open", 0))
 	receive(t, old)

@@ -24,10 +24,10 @@ import (
 // The committed offset must not advance past an unfinished record, even if later records are finished.
 // Reported elsewhere: a commit skipped an unfinished record, and a crash lost it.
 // https://github.com/segmentio/kafka-go/issues/202
-func TestPositionStopsAtWhatIsNotDone(t *testing.T) {
+func TestCommitStopsAtFirstUnfinishedRecord(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		stuck := make(chan struct{})
 		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if op.Key().ID == "p0-4" && op.Attempt() == 1 {
@@ -39,7 +39,7 @@ func TestPositionStopsAtWhatIsNotDone(t *testing.T) {
 			return ctx.Err()
 		}
 		first := x.start()
-		x.jobs(0, 10)
+		x.produceJobs(0, 10)
 		x.await("the others are done", time.Minute, func() bool { return len(x.ran()) == 9 && x.committed()[0] == 4 })
 		time.Sleep(5 * time.Second)
 		if got := x.committed()[0]; got != 4 {
@@ -48,7 +48,7 @@ func TestPositionStopsAtWhatIsNotDone(t *testing.T) {
 		first.kill()
 		x.start()
 		x.await("all are done", 5*time.Minute, func() bool { return x.committed()[0] == 10 })
-		x.once(10)
+		x.wantRanOnce(10)
 	})
 }
 
@@ -56,10 +56,10 @@ func TestPositionStopsAtWhatIsNotDone(t *testing.T) {
 // new owner. The running handler is allowed to finish, and the duplicate delivered to the new owner waits for it.
 // Reported elsewhere: a worker kept processing its buffer after losing the partition.
 // https://github.com/knative-extensions/eventing-kafka/issues/629
-func TestRebalanceWhileHandlersRun(t *testing.T) {
+func TestRebalanceDoesNotCancelOrRepeatRunningHandlers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 2)
+		x := newFixture(t, 2)
 		x.cfg.Workers = 2
 		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			switch op.Key().ID {
@@ -75,12 +75,12 @@ func TestRebalanceWhileHandlersRun(t *testing.T) {
 			return nil
 		}
 		x.start()
-		x.jobs(0, 20)
-		x.jobs(1, 20)
+		x.produceJobs(0, 20)
+		x.produceJobs(1, 20)
 		x.await("both handlers are stuck", time.Minute, func() bool { return len(x.ran()) >= 6 })
 		x.start()
 		x.await("all are done", 10*time.Minute, func() bool { c := x.committed(); return c[0] == 20 && c[1] == 20 })
-		x.once(40)
+		x.wantRanOnce(40)
 		if g := x.GroupInfo("g"); len(g.Members) != 2 || g.Members[0].NumAssigned() != 1 {
 			t.Errorf("got group %+v, want two members with one partition each", g)
 		}
@@ -98,7 +98,7 @@ func TestRebalanceChaos(t *testing.T) {
 func runChaos(t *testing.T, seed uint64, options []kgo.Opt) {
 	t.Helper()
 	const partitions, batches, each = 6, 30, 10
-	x := newTeam(t, partitions)
+	x := newFixture(t, partitions)
 	x.kafka.Options = append(append(x.kafka.Options, kgo.SessionTimeout(3*time.Second),
 		kgo.RebalanceTimeout(3*time.Second), kgo.HeartbeatInterval(time.Second)), options...)
 	x.kafka.Drain = 2 * time.Second
@@ -108,7 +108,7 @@ func runChaos(t *testing.T, seed uint64, options []kgo.Opt) {
 	x.cfg.Dedupe.MaxAttempts = 50
 	x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 		h := int(crc32.ChecksumIEEE([]byte(op.Key().ID)))
-		if err := first(ctx, nil, time.Duration(h%200)*time.Millisecond); err != nil {
+		if err := blockUntil(ctx, nil, time.Duration(h%200)*time.Millisecond); err != nil {
 			return err
 		}
 		if h%13 == 1 && op.Attempt() < 3 {
@@ -125,7 +125,7 @@ func runChaos(t *testing.T, seed uint64, options []kgo.Opt) {
 		}
 		fault := x.Fault(kfake.Fault{
 			Keys: chaosRequestKeys()[rnd.IntN(len(chaosRequestKeys())):][:1],
-			Err:  errorsOf()[rnd.IntN(len(errorsOf()))], Count: 1 + rnd.IntN(3),
+			Err:  chaosErrors()[rnd.IntN(len(chaosErrors()))], Count: 1 + rnd.IntN(3),
 		})
 		time.Sleep(time.Duration(rnd.IntN(3000)) * time.Millisecond)
 		fault.Remove()
@@ -155,7 +155,7 @@ func runChaos(t *testing.T, seed uint64, options []kgo.Opt) {
 		maps.Copy(went, now)
 	}
 	time.Sleep(time.Minute)
-	x.bury()
+	x.evictCrashedMembers()
 	x.await("all are done", time.Hour, func() bool {
 		if len(x.ran()) < partitions*batches*each { // Some records may still be in the Retry topic.
 			return false
@@ -168,15 +168,15 @@ func runChaos(t *testing.T, seed uint64, options []kgo.Opt) {
 		}
 		return true
 	})
-	x.once(partitions * batches * each)
+	x.wantRanOnce(partitions * batches * each)
 	if commits() == 0 {
 		t.Error("no commits were observed, so partition ownership was never checked")
 	}
 }
 
-// bury removes crashed members from the group. Kafka does so when their sessions expire, but kfake never removes a
+// evictCrashedMembers removes crashed members from the group. Kafka does so when their sessions expire, but kfake never removes a
 // member that crashed between joining the group and requesting its assignment.
-func (x *team) bury() {
+func (x *fixture) evictCrashedMembers() {
 	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(x.brokers...)}, x.options...)...)
 	if err != nil {
 		x.t.Fatal(err)
@@ -203,7 +203,7 @@ func chaosRequestKeys() []kmsg.Key {
 	}
 }
 
-func errorsOf() []*kerr.Error {
+func chaosErrors() []*kerr.Error {
 	return []*kerr.Error{
 		kerr.NotCoordinator, kerr.CoordinatorLoadInProgress, kerr.UnknownMemberID,
 		kerr.IllegalGeneration, kerr.RebalanceInProgress, kerr.NotLeaderForPartition,
@@ -212,7 +212,7 @@ func errorsOf() []*kerr.Error {
 	}
 }
 
-func (x *team) batch(partition int32, batch, n int) {
+func (x *fixture) batch(partition int32, batch, n int) {
 	all := make([]*kgo.Record, n)
 	for i := range all {
 		all[i] = job(fmt.Sprintf("k%d", i%4), fmt.Sprintf("p%d-%d-%d", partition, batch, i), partition)

@@ -58,7 +58,7 @@ const (
 	headerOverheadBytes = 40
 )
 
-func newRecordData(r *kgo.Record) *recordCopy {
+func newRecordCopy(r *kgo.Record) *recordCopy {
 	n := len(r.Key) + len(r.Value)
 	for _, h := range r.Headers {
 		n += len(h.Key) + len(h.Value)

@@ -11,15 +11,15 @@ import (
 	"github.com/claimonce/claimonce/adapters/kafka"
 )
 
-func TestCloseCountsTheRedrivenLettersThatComeAgain(t *testing.T) {
+func TestCloseReportsNumberOfUncommittedRedrives(t *testing.T) {
 	t.Parallel()
 	const deadLetters = 600
 	for _, limit := range []int{-1, 0, 128, 4096} { // At -1 each commit is rejected.
 		synctest.Test(t, func(t *testing.T) {
-			x := newTeam(t, 1)
+			x := newFixture(t, 1)
 			x.limitMetadata(limit)
 			x.kafka.Order = kafka.OrderNone
-			x.jobs(0, deadLetters)
+			x.produceJobs(0, deadLetters)
 			s, stay := x.kafka.source(), 0
 			for _, m := range takeAll(t, s) {
 				if numberOf(m)%3 != 0 || s.Redrive(t.Context(), m, "work") != nil {
@@ -38,11 +38,11 @@ func TestCloseCountsTheRedrivenLettersThatComeAgain(t *testing.T) {
 	}
 }
 
-func TestCloseFailsAfterARedriveIfTheBrokerIsSilent(t *testing.T) {
+func TestCloseFailsAfterRedriveIfBrokerIsUnresponsive(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
-		x.jobs(0, 1)
+		x := newFixture(t, 1)
+		x.produceJobs(0, 1)
 		s := x.kafka.source()
 		m := takeAll(t, s)[0]
 		x.mute(kmsg.OffsetCommit)

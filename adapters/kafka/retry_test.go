@@ -23,14 +23,14 @@ import (
 
 // A record with a long retry delay moves to the Retry topic, which immediately unblocks its key. It runs once when it
 // is due, even if another worker has taken over by then.
-func TestRetryTopic(t *testing.T) {
+func TestLongDelayMovesRecordToRetryTopic(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, order := range map[string]kafka.Order{"by key": kafka.OrderKey, "by partition": kafka.OrderPartition} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				x := newTeam(t, 1)
+				x := newFixture(t, 1)
 				x.kafka.Retry, x.kafka.Order = "retry", order
 				x.cfg.Workers = 1
 				wait := map[string]time.Duration{"p0-0": time.Hour, "p0-1": 10 * time.Minute, "p0-2": 10 * time.Second}
@@ -47,7 +47,7 @@ func TestRetryTopic(t *testing.T) {
 					return nil
 				}
 				w, start := x.start(), time.Now()
-				x.hot(0, 10, 1)
+				x.produceKeyed(0, 10, 1)
 				x.await("the other jobs are done", 15*time.Second, func() bool {
 					return len(x.ran()) == 8 && x.committed()[0] == 10
 				})
@@ -60,24 +60,24 @@ func TestRetryTopic(t *testing.T) {
 					}
 					x.await(id+" is done", 10*time.Second, func() bool { return x.ran()[id] == 1 })
 				}
-				x.once(10)
+				x.wantRanOnce(10)
 			})
 		})
 	}
 }
 
 // Groups can share a Retry topic, and a record that is dead-lettered from there still reports its original position.
-func TestRetryTopicKnowsWhoseAndWhence(t *testing.T) {
+func TestRetryTopicPreservesGroupAndOrigin(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.kafka.Retry = "retry"
 		x.cfg.Dedupe.MaxAttempts = 2
 		x.handle = func(context.Context, *dedupe.Operation, *queue.Message) error {
 			return dedupe.RetryAfter(errors.New("later"), 10*time.Minute)
 		}
 		x.start()
-		x.kafka.Group, x.store = "other", newRegister()
+		x.kafka.Group, x.store = "other", newMapStore()
 		x.start()
 		x.produce(job("k", "bad", 0))
 		time.Sleep(10 * time.Minute)
@@ -109,7 +109,7 @@ func TestRetryTopicKeepsTheIdentityOfARedrivenRecord(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const identity = `{"message_ids":["jobs/0/7"]}`
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.kafka.Retry = "retry"
 		x.handle = func(_ context.Context, op *dedupe.Operation, m *queue.Message) error {
 			if m.Identity != identity {
@@ -129,11 +129,11 @@ func TestRetryTopicKeepsTheIdentityOfARedrivenRecord(t *testing.T) {
 }
 
 // A partition of the Retry topic can count as stalled only after its unfinished record has become due.
-func TestRetryTopicStandsStillWhenItIsDue(t *testing.T) {
+func TestRetryTopicStallIsLoggedOnlyAfterRecordIsDue(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.kafka.Retry = "retry"
 		start, told := time.Now(), 0
 		x.kafka.Logger = onStall(func(p stall) {
@@ -145,12 +145,12 @@ func TestRetryTopicStandsStillWhenItIsDue(t *testing.T) {
 			if op.Attempt() == 1 {
 				return dedupe.RetryAfter(errors.New("later"), time.Hour)
 			}
-			return first(ctx, nil, 8*time.Minute)
+			return blockUntil(ctx, nil, 8*time.Minute)
 		}
 		w := x.start()
-		x.jobs(0, 1)
+		x.produceJobs(0, 1)
 		time.Sleep(70 * time.Minute)
-		x.once(1)
+		x.wantRanOnce(1)
 		w.stop() // it tells no more
 		if told != 1 {
 			t.Errorf("got %d stall warnings, want 1", told)
@@ -160,10 +160,10 @@ func TestRetryTopicStandsStillWhenItIsDue(t *testing.T) {
 
 // A record that an operator manually copies to the Retry topic may lack the group header. It must be processed rather
 // than skipped as belonging to another group.
-func TestRetryTopicTakesWhatNamesNoGroup(t *testing.T) {
+func TestRetryRecordWithoutGroupHeaderIsProcessed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.kafka.Topic, x.kafka.Retry = "work", "jobs"
 		x.start()
 		r := job("k", "by-hand", 0)
@@ -173,16 +173,16 @@ func TestRetryTopicTakesWhatNamesNoGroup(t *testing.T) {
 		x.kafka.Topic = "jobs" // Produce directly to the Retry topic.
 		x.produce(r)
 		x.await("the job is done", time.Minute, func() bool { return x.committed()[0] == 1 })
-		x.once(1)
+		x.wantRanOnce(1)
 	})
 }
 
 // New records are still processed, no matter how many are waiting in the Retry topic.
-func TestRetryTopicThatIsFull(t *testing.T) {
+func TestRetryTopicBacklogDoesNotBlockNewRecords(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.kafka.Retry, x.kafka.MaxRecords = "retry", 100
 		x.handle = func(_ context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if strings.HasPrefix(op.Key().ID, "late") && op.Attempt() == 1 {
@@ -201,23 +201,23 @@ func TestRetryTopicThatIsFull(t *testing.T) {
 		x.produce(late...)
 		x.await("all jobs are in the Retry topic", 5*time.Minute, func() bool { return x.committed()[0] == 300 })
 		time.Sleep(time.Minute)
-		x.jobs(0, 200)
+		x.produceJobs(0, 200)
 		x.await("the other jobs are done", 30*time.Second, func() bool { return x.committed()[0] == 500 })
 		if n := x.PartitionInfo("retry", 0).HighWatermark; n != 300 {
 			t.Errorf("%d records went to the Retry topic, want only the 300 with a long delay", n)
 		}
 		time.Sleep(time.Hour)
 		x.await("all are done", time.Minute, func() bool { return len(x.ran()) == 500 })
-		x.once(500)
+		x.wantRanOnce(500)
 	})
 }
 
 // Shutdown requeues a parked message with its remaining Retry-After delay. A delay this long would normally send the
 // message to the Retry topic.
-func TestStopMovesNoWaitingMessageToTheRetryTopic(t *testing.T) {
+func TestShutdownDoesNotMoveParkedMessageToRetryTopic(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.kafka.Retry = "retry"
 		x.handle = func(context.Context, *dedupe.Operation, *queue.Message) error {
 			return dedupe.RetryAfter(dedupe.Unavailable(errors.New("later")), 10*time.Minute)
@@ -232,10 +232,10 @@ func TestStopMovesNoWaitingMessageToTheRetryTopic(t *testing.T) {
 	})
 }
 
-func TestRecordThatWaitsForADeployKeepsItsPlace(t *testing.T) {
+func TestRecordAwaitingDeployPreservesKeyOrder(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.kafka.Retry = "retry"
 		first := job("account-1", "first", 0)
 		newType := kgo.RecordHeader{Key: queue.DefaultOperationAttribute, Value: []byte("new")}
@@ -252,7 +252,7 @@ func TestRecordThatWaitsForADeployKeepsItsPlace(t *testing.T) {
 func TestRecordsWithoutAKeyWaitForADeployInTheRetryTopic(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.kafka.Retry, x.kafka.MaxRecords = "retry", 40
 		newType := kgo.RecordHeader{Key: queue.DefaultOperationAttribute, Value: []byte("new")}
 		var records []*kgo.Record
@@ -270,11 +270,11 @@ func TestRecordsWithoutAKeyWaitForADeployInTheRetryTopic(t *testing.T) {
 	})
 }
 
-func TestRecordFromTheFutureDoesNotWaitForADeployForEver(t *testing.T) {
+func TestFutureDatedRecordDoesNotAwaitDeployForever(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.kafka.Retry = "retry"
 		r := job("", "new", 0)
 		r.Key, r.Timestamp = nil, time.Now().AddDate(1, 0, 0)
@@ -290,11 +290,11 @@ func TestRecordFromTheFutureDoesNotWaitForADeployForEver(t *testing.T) {
 
 // A record with an unknown operation waits until it is 30 minutes old, so the delays of records that share a key
 // overlap rather than add up.
-func TestUnknownTypesHoldTheirKeyForHalfAnHourInAll(t *testing.T) {
+func TestUnknownOperationsBlockKeyFor30MinutesInTotal(t *testing.T) {
 	t.Parallel()
 	const unknown = 3
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.kafka.Options = append(x.kafka.Options, kgo.FetchMaxWait(time.Minute))
 		for i := range unknown {
 			r := job("ann", fmt.Sprint("view-", i), 0)
@@ -310,7 +310,7 @@ func TestUnknownTypesHoldTheirKeyForHalfAnHourInAll(t *testing.T) {
 				ran, len(x.dead()))
 		}
 		x.await("the key is unblocked", 2*time.Minute, func() bool { return x.ran()["behind"] == 1 })
-		x.once(2)
+		x.wantRanOnce(2)
 		deadLetters := x.dead()
 		if len(deadLetters) != unknown {
 			t.Errorf("got %d dead letters, want %d", len(deadLetters), unknown)
@@ -323,12 +323,12 @@ func TestUnknownTypesHoldTheirKeyForHalfAnHourInAll(t *testing.T) {
 	})
 }
 
-func TestDelaySurvivesItsWorker(t *testing.T) {
+func TestRetryDelaySurvivesWorkerReplacement(t *testing.T) {
 	t.Parallel()
-	for name, replace := range map[string]func(*team, *member) *member{
-		"restart": func(x *team, old *member) *member { old.stop(); return x.start() },
-		"crash":   func(x *team, old *member) *member { old.kill(); return x.start() },
-		"rolling": func(x *team, old *member) *member {
+	for name, replace := range map[string]func(*fixture, *member) *member{
+		"restart": func(x *fixture, old *member) *member { old.stop(); return x.start() },
+		"crash":   func(x *fixture, old *member) *member { old.kill(); return x.start() },
+		"rolling": func(x *fixture, old *member) *member {
 			defer old.stop()
 			defer time.Sleep(5 * time.Second)
 			return x.start()
@@ -337,7 +337,7 @@ func TestDelaySurvivesItsWorker(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				x, opens := newTeam(t, 2), time.Now().Add(2*time.Minute)
+				x, opens := newFixture(t, 2), time.Now().Add(2*time.Minute)
 				x.kafka.Options = append(x.kafka.Options, kgo.SessionTimeout(6*time.Second))
 				var early atomic.Int32
 				x.handle = func(_ context.Context, op *dedupe.Operation, _ *queue.Message) error {
@@ -347,8 +347,8 @@ func TestDelaySurvivesItsWorker(t *testing.T) {
 					}
 					return nil
 				}
-				x.jobs(0, 2)
-				x.jobs(1, 2)
+				x.produceJobs(0, 2)
+				x.produceJobs(1, 2)
 				w := x.start()
 				for range 3 {
 					time.Sleep(15 * time.Second)
@@ -357,7 +357,7 @@ func TestDelaySurvivesItsWorker(t *testing.T) {
 				x.produce(job("other", "other", 0))
 				x.await("another key runs meanwhile", 30*time.Second, func() bool { return x.ran()["other"] == 1 })
 				time.Sleep(time.Until(opens) + 2*time.Second)
-				x.once(5)
+				x.wantRanOnce(5)
 				if got := early.Load(); got != 4 {
 					t.Errorf("got %d attempts before the delay ended, want one for each of the 4 jobs", got)
 				}
@@ -368,10 +368,10 @@ func TestDelaySurvivesItsWorker(t *testing.T) {
 
 // A provider mistakenly sends a Unix timestamp in Retry-After instead of a number of seconds. The delay is capped at 12
 // hours and passed to the next worker in the commit metadata.
-func TestRetryAfterOfYearsBlocksAKeyForTwelveHours(t *testing.T) {
+func TestHugeRetryAfterIsCappedAtTwelveHours(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 			if op.Key().ID == "first" && op.Attempt() == 1 {
 				return provider.StatusError(ctx, 503, http.Header{"Retry-After": {"1798310000"}}, nil)
@@ -392,10 +392,10 @@ func TestRetryAfterOfYearsBlocksAKeyForTwelveHours(t *testing.T) {
 	})
 }
 
-func TestForgedDueTimeHidesNoRecord(t *testing.T) {
+func TestForgedDueTimeDoesNotDelayRecord(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.kafka.Topic = "retry" // Produce directly to the Retry topic.
 		dueIn := map[string]time.Duration{"forged": 13 * time.Hour, "fast-clock": 12*time.Hour + 4*time.Minute}
 		for id, in := range dueIn {
@@ -410,16 +410,16 @@ func TestForgedDueTimeHidesNoRecord(t *testing.T) {
 		if got := x.ran(); got["forged"] != 1 || got["fast-clock"] != 0 {
 			t.Errorf("got the runs %v, want only the forged record to have run", got)
 		}
-		if got := time.Until(kafka.CredibleDue(time.Now().Add(dueIn["fast-clock"]))); got != 12*time.Hour {
+		if got := time.Until(kafka.ClampDueTime(time.Now().Add(dueIn["fast-clock"]))); got != 12*time.Hour {
 			t.Errorf("record from a producer with a fast clock: got a delay of %v, want 12h", got)
 		}
 	})
 }
 
-func TestStrayRetryWithTheLongestDelayStillWaitsForTheDeploy(t *testing.T) {
+func TestRetryFromUnsubscribedTopicGetsGracePeriodAfterMaxDelay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.kafka.Topic = "retry"
 		r := job("bob", "b", 0)
 		due := time.Now().Add(12 * time.Hour).UTC().Format("2006-01-02T15:04:05.000Z")

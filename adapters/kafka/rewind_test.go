@@ -13,7 +13,7 @@ import (
 
 // truncate simulates log truncation by electing a new leader, which reports that the previous leader's log ends at
 // offset. The existing records from that offset onward play the role of the new leader's records.
-func (x *team) truncate(offset int64) {
+func (x *fixture) truncate(offset int64) {
 	x.ControlKey(int16(kmsg.OffsetForLeaderEpoch), func(r kmsg.Request) (kmsg.Response, error, bool) {
 		resp := r.ResponseKind().(*kmsg.OffsetForLeaderEpochResponse)
 		resp.Topics = []kmsg.OffsetForLeaderEpochResponseTopic{
@@ -41,11 +41,11 @@ func wantDeliveries(t *testing.T, s queue.Source, how map[int]queue.Disposition,
 	}
 }
 
-func TestTruncationKeepsTheUnfinishedRecordsBeforeIt(t *testing.T) {
+func TestTruncationPreservesEarlierUnfinishedRecords(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
-		x.jobs(0, 6)
+		x := newFixture(t, 1)
+		x.produceJobs(0, 6)
 		s := x.kafka.source()
 		defer closeAfterLongDrain(t, s)
 		how := map[int]queue.Disposition{1: queue.Nacked, 2: queue.DeadLettered}
@@ -62,8 +62,8 @@ func TestTruncationKeepsTheUnfinishedRecordsBeforeIt(t *testing.T) {
 func TestDeadLetterAfterATruncationIsCommitted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
-		x.jobs(0, 4)
+		x := newFixture(t, 1)
+		x.produceJobs(0, 4)
 		s := x.kafka.source()
 		wantDeliveries(t, s, nil, 0, 1, 2, 3)
 		x.truncate(2)

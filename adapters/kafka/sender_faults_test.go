@@ -22,7 +22,7 @@ import (
 )
 
 // reject makes produce requests to topic fail with err if their records contain text.
-func (o *office) reject(topic, text string, err *kerr.Error) *kfake.FaultHandle {
+func (o *senderFixture) reject(topic, text string, err *kerr.Error) *kfake.FaultHandle {
 	return o.Fault(kfake.Fault{
 		Keys: []kmsg.Key{kmsg.Produce}, Topic: topic, Err: err, Count: -1,
 		When: func(r kmsg.Request) bool {
@@ -38,9 +38,9 @@ func (o *office) reject(topic, text string, err *kerr.Error) *kfake.FaultHandle 
 	})
 }
 
-func TestSenderKeepsOrderOfAGroup(t *testing.T) {
+func TestSenderPreservesOrderWithinGroup(t *testing.T) {
 	t.Parallel()
-	inOffice(t, func(t *testing.T, x *office) {
+	withSender(t, func(t *testing.T, x *senderFixture) {
 		all := outboxBatch(outboxMessage("a", "g", 0), outboxMessage("a", "g", 1),
 			outboxMessage("b", "g", 2), outboxMessage("a", "g", 3), outboxMessage("b", "g", 4))
 		fault := x.reject("a", "body 1", kerr.PolicyViolation)
@@ -57,20 +57,20 @@ func TestSenderKeepsOrderOfAGroup(t *testing.T) {
 	})
 }
 
-func TestSenderSaysWhatToDo(t *testing.T) {
+func TestSenderErrorsSuggestAFix(t *testing.T) {
 	t.Parallel()
-	for want, prepare := range map[string]func(x *office){
-		"create the topic":       func(x *office) { _ = x.DeleteTopic("a") },
-		"grant the worker WRITE": func(x *office) { x.reject("a", "", kerr.TopicAuthorizationFailed) },
-		"max.message.bytes":      func(x *office) { x.reject("a", "", kerr.MessageTooLarge) },
-		"correct the handler":    func(x *office) { x.reject("a", "", kerr.InvalidRecord) },
-		"before Kafka 3.0": func(x *office) {
+	for want, prepare := range map[string]func(x *senderFixture){
+		"create the topic":       func(x *senderFixture) { _ = x.DeleteTopic("a") },
+		"grant the worker WRITE": func(x *senderFixture) { x.reject("a", "", kerr.TopicAuthorizationFailed) },
+		"max.message.bytes":      func(x *senderFixture) { x.reject("a", "", kerr.MessageTooLarge) },
+		"correct the handler":    func(x *senderFixture) { x.reject("a", "", kerr.InvalidRecord) },
+		"before Kafka 3.0": func(x *senderFixture) {
 			x.Fault(kfake.Fault{
 				Keys: []kmsg.Key{kmsg.InitProducerID}, TopLevel: true, Err: kerr.ClusterAuthorizationFailed, Count: -1,
 			})
 		},
 	} {
-		inOffice(t, func(t *testing.T, x *office) {
+		withSender(t, func(t *testing.T, x *senderFixture) {
 			prepare(x)
 			err := x.Send(t.Context(), outboxBatch(outboxMessage("a", "", 0)))
 			if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), want) {
@@ -81,14 +81,14 @@ func TestSenderSaysWhatToDo(t *testing.T) {
 }
 
 // A failure on one topic must not prevent messages from being sent to other topics.
-func TestSenderKeepsNoOtherTopicBack(t *testing.T) {
+func TestSenderFailureOnOneTopicDoesNotBlockOthers(t *testing.T) {
 	t.Parallel()
-	for name, prepare := range map[string]func(x *office){
-		"missing":  func(x *office) { _ = x.DeleteTopic("a") },
-		"rejected": func(x *office) { x.reject("a", "", kerr.TopicAuthorizationFailed) },
-		"replicas": func(x *office) { x.reject("a", "", kerr.NotEnoughReplicas) },
+	for name, prepare := range map[string]func(x *senderFixture){
+		"missing":  func(x *senderFixture) { _ = x.DeleteTopic("a") },
+		"rejected": func(x *senderFixture) { x.reject("a", "", kerr.TopicAuthorizationFailed) },
+		"replicas": func(x *senderFixture) { x.reject("a", "", kerr.NotEnoughReplicas) },
 	} {
-		inOffice(t, func(t *testing.T, x *office) {
+		withSender(t, func(t *testing.T, x *senderFixture) {
 			prepare(x)
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()
@@ -103,7 +103,7 @@ func TestSenderKeepsNoOtherTopicBack(t *testing.T) {
 }
 
 // mute makes the broker accept requests of the given type but never respond, until end is called.
-func (o *office) mute(key kmsg.Key) (end func()) {
+func (o *senderFixture) mute(key kmsg.Key) (end func()) {
 	var ended atomic.Bool
 	o.ControlKey(int16(key), func(kmsg.Request) (kmsg.Response, error, bool) {
 		o.KeepControl()
@@ -112,11 +112,11 @@ func (o *office) mute(key kmsg.Key) (end func()) {
 	return func() { ended.Store(true) }
 }
 
-func TestSenderEndsWithItsContext(t *testing.T) {
+func TestSenderRespectsContextDeadline(t *testing.T) {
 	t.Parallel()
 	for _, known := range []bool{false, true} {
 		for _, key := range []kmsg.Key{kmsg.Produce, kmsg.Metadata, kmsg.InitProducerID, kmsg.ApiVersions} {
-			inOffice(t, func(t *testing.T, x *office) {
+			withSender(t, func(t *testing.T, x *senderFixture) {
 				if known {
 					if err := x.Send(t.Context(), outboxBatch(outboxMessage("a", "", 0))); err != nil {
 						t.Fatal(err)
@@ -145,9 +145,9 @@ func TestSenderEndsWithItsContext(t *testing.T) {
 }
 
 // If the client kept retrying a message after Send had given up on it, that message could arrive after later ones.
-func TestSenderSendsNothingThatItGaveUp(t *testing.T) {
+func TestSenderDoesNotDeliverAbandonedMessages(t *testing.T) {
 	t.Parallel()
-	inOffice(t, func(t *testing.T, x *office) {
+	withSender(t, func(t *testing.T, x *senderFixture) {
 		end := x.mute(kmsg.Produce)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
@@ -165,9 +165,9 @@ func TestSenderSendsNothingThatItGaveUp(t *testing.T) {
 
 // When one record's context expires, franz-go fails every record buffered for that partition. The sender must still
 // deliver the others.
-func TestSenderOutlivesAnothersContext(t *testing.T) {
+func TestSenderTimeoutDoesNotFailConcurrentSends(t *testing.T) {
 	t.Parallel()
-	inOffice(t, func(t *testing.T, x *office) {
+	withSender(t, func(t *testing.T, x *senderFixture) {
 		fault := x.reject("a", "", kerr.NotEnoughReplicas)
 		over := make(chan error, 1)
 		go func() {
@@ -190,9 +190,9 @@ func TestSenderOutlivesAnothersContext(t *testing.T) {
 }
 
 // When the broker rejects a batch because of one message, unrelated messages in the same batch must still be sent.
-func TestSenderTellsARejectedMessageFromItsCompany(t *testing.T) {
+func TestSenderFailsOnlyTheRejectedMessageInABatch(t *testing.T) {
 	t.Parallel()
-	inOffice(t, func(t *testing.T, x *office) {
+	withSender(t, func(t *testing.T, x *senderFixture) {
 		limit := "2000"
 		if err := x.CreateTopic("small", 1, map[string]string{"max.message.bytes": limit}); err != nil {
 			t.Fatal(err)
@@ -217,9 +217,9 @@ func TestSenderTellsARejectedMessageFromItsCompany(t *testing.T) {
 	})
 }
 
-func TestSenderClosesWhenAllHasArrived(t *testing.T) {
+func TestSenderCloseWaitsForInFlightMessages(t *testing.T) {
 	t.Parallel()
-	inOffice(t, func(t *testing.T, x *office) {
+	withSender(t, func(t *testing.T, x *senderFixture) {
 		fault := x.reject("a", "", kerr.NotEnoughReplicas)
 		sent := make(chan error, 1)
 		go func() { sent <- x.Send(t.Context(), outboxBatch(outboxMessage("a", "", 0))) }()
@@ -241,9 +241,9 @@ func TestSenderClosesWhenAllHasArrived(t *testing.T) {
 	})
 }
 
-func TestSenderClosesWithItsContext(t *testing.T) {
+func TestSenderCloseRespectsContextDeadline(t *testing.T) {
 	t.Parallel()
-	inOffice(t, func(t *testing.T, x *office) {
+	withSender(t, func(t *testing.T, x *senderFixture) {
 		x.mute(kmsg.Produce)
 		sent := make(chan error, 1)
 		go func() { sent <- x.Send(t.Context(), outboxBatch(outboxMessage("a", "", 0))) }()
@@ -260,9 +260,9 @@ func TestSenderClosesWithItsContext(t *testing.T) {
 	})
 }
 
-func TestSenderTellsOfAWrongPassword(t *testing.T) {
+func TestSenderReportsWrongPassword(t *testing.T) {
 	t.Parallel()
-	inOffice(t, func(t *testing.T, x *office) {
+	withSender(t, func(t *testing.T, x *senderFixture) {
 		x.ControlKey(int16(kmsg.SASLAuthenticate), func(r kmsg.Request) (kmsg.Response, error, bool) {
 			x.KeepControl()
 			resp := r.ResponseKind().(*kmsg.SASLAuthenticateResponse)
@@ -283,9 +283,9 @@ func TestSenderTellsOfAWrongPassword(t *testing.T) {
 }
 
 // Kafka treats a recreated topic as a different topic, even though it has the same name.
-func TestSenderFindsATopicThatWasMadeAnew(t *testing.T) {
+func TestSenderCanSendToRecreatedTopic(t *testing.T) {
 	t.Parallel()
-	inOffice(t, func(t *testing.T, x *office) {
+	withSender(t, func(t *testing.T, x *senderFixture) {
 		for n := range 2 {
 			if err := x.Send(t.Context(), outboxBatch(outboxMessage("a", "", n))); err != nil {
 				t.Fatal(err)
@@ -299,9 +299,9 @@ func TestSenderFindsATopicThatWasMadeAnew(t *testing.T) {
 
 // franz-go slows down its metadata lookups after the first few. Even the slower lookups must finish before Send times
 // out.
-func TestSenderNamesAMissingTopicEveryTime(t *testing.T) {
+func TestSenderReportsMissingTopicEveryTime(t *testing.T) {
 	t.Parallel()
-	inOffice(t, func(t *testing.T, x *office) {
+	withSender(t, func(t *testing.T, x *senderFixture) {
 		s := kafka.NewSender(kafka.SenderConfig{
 			Brokers: x.brokers, Options: []kgo.Opt{kgo.Dialer(x.net.DialContext)},
 		})

@@ -37,10 +37,10 @@ func addresses(t *testing.T, variable string) []string {
 
 func newTopic(t *testing.T, admin *kadm.Client, name string, configs map[string]*string) {
 	t.Helper()
-	newTopics(t, admin, name, 1, configs)
+	newPartitionedTopic(t, admin, name, 1, configs)
 }
 
-func newTopics(t *testing.T, admin *kadm.Client, name string, partitions int32, configs map[string]*string) {
+func newPartitionedTopic(t *testing.T, admin *kadm.Client, name string, partitions int32, configs map[string]*string) {
 	t.Helper()
 	for try := 1; ; try++ {
 		_, err := admin.CreateTopic(t.Context(), partitions, -1, configs, name)
@@ -57,7 +57,7 @@ func newTopics(t *testing.T, admin *kadm.Client, name string, partitions int32, 
 	}
 }
 
-func TestServerTakesOutboxMessages(t *testing.T) {
+func TestServerAcceptsOutboxMessages(t *testing.T) {
 	t.Parallel()
 	brokers := addresses(t, "CLAIMONCE_KAFKA_BROKERS")
 	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.UnknownTopicRetries(-1))
@@ -80,8 +80,8 @@ func TestServerTakesOutboxMessages(t *testing.T) {
 		t.Errorf("send valid messages: %v", err)
 	}
 	large.To = topic + "-small"
-	wantSetup(t, s.Send(t.Context(), outboxBatch(large)), "max.message.bytes")
-	wantSetup(t, s.Send(t.Context(), outboxBatch(outboxMessage(topic+"-none", "", 4))), "create the topic")
+	wantMisconfigured(t, s.Send(t.Context(), outboxBatch(large)), "max.message.bytes")
+	wantMisconfigured(t, s.Send(t.Context(), outboxBatch(outboxMessage(topic+"-none", "", 4))), "create the topic")
 
 	if _, err := admin.DeleteTopic(t.Context(), topic); err != nil {
 		t.Fatal(err)
@@ -92,14 +92,14 @@ func TestServerTakesOutboxMessages(t *testing.T) {
 	}
 }
 
-func wantSetup(t *testing.T, err error, text string) {
+func wantMisconfigured(t *testing.T, err error, text string) {
 	t.Helper()
 	if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), text) {
 		t.Errorf("got %v, want ErrMisconfigured containing %q", err, text)
 	}
 }
 
-func TestServerRejectsSenderWithoutRights(t *testing.T) {
+func TestServerRejectsUnauthorizedSender(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	topic := "t-" + rand.Text()
@@ -117,6 +117,6 @@ func TestServerRejectsSenderWithoutRights(t *testing.T) {
 			Options: []kgo.Opt{kgo.SASL(plain.Auth{User: "restricted", Pass: password}.AsMechanism())},
 		})
 		defer func() { _ = s.Close(context.WithoutCancel(t.Context())) }()
-		wantSetup(t, s.Send(t.Context(), outboxBatch(outboxMessage(topic, "", 0))), want)
+		wantMisconfigured(t, s.Send(t.Context(), outboxBatch(outboxMessage(topic, "", 0))), want)
 	}
 }

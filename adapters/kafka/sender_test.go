@@ -20,8 +20,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// An office is a sender connected to a fake broker. It runs on a fake clock.
-type office struct {
+// A senderFixture is a sender connected to a fake broker. It runs on a fake clock.
+type senderFixture struct {
 	*broker
 	*kafka.Sender
 
@@ -36,7 +36,7 @@ func (b *broker) senderConfig() kafka.SenderConfig {
 	}
 }
 
-func inOffice(t *testing.T, f func(t *testing.T, x *office), opts ...kfake.Opt) {
+func withSender(t *testing.T, f func(t *testing.T, x *senderFixture), opts ...kfake.Opt) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
@@ -49,12 +49,12 @@ func inOffice(t *testing.T, f func(t *testing.T, x *office), opts ...kfake.Opt) 
 		}
 		s := kafka.NewSender(b.senderConfig())
 		t.Cleanup(func() { _ = s.Close(context.WithoutCancel(t.Context())) })
-		f(t, &office{b, s, t})
+		f(t, &senderFixture{b, s, t})
 	})
 }
 
 // sent returns all records in the topic.
-func (o *office) sent(topic string) []*kgo.Record {
+func (o *senderFixture) sent(topic string) []*kgo.Record {
 	o.t.Helper()
 	all, err := o.read(o.t.Context(), topic)
 	if err != nil {
@@ -63,7 +63,7 @@ func (o *office) sent(topic string) []*kgo.Record {
 	return all
 }
 
-func (o *office) wantSent(topic string, want ...string) {
+func (o *senderFixture) wantSent(topic string, want ...string) {
 	o.t.Helper()
 	var got []string
 	for _, r := range o.sent(topic) {
@@ -90,7 +90,7 @@ func outboxBatch(messages ...dedupe.OutboxMessage) store.OutboxBatch {
 func TestOutboxMessageCarriesKeyTenantAndTime(t *testing.T) {
 	t.Parallel()
 	for _, replayed := range []bool{false, true} {
-		inOffice(t, func(t *testing.T, x *office) {
+		withSender(t, func(t *testing.T, x *senderFixture) {
 			o := outboxMessage("a", "", 1)
 			o.Attributes = map[string]string{"Kind": "receipt", "Empty": ""}
 			d := outboxBatch(o)
@@ -122,7 +122,7 @@ func TestOutboxMessageCarriesKeyTenantAndTime(t *testing.T) {
 // sequentially.
 func TestSenderKeepsCopiesAndGroupsInOnePartition(t *testing.T) {
 	t.Parallel()
-	inOffice(t, func(t *testing.T, x *office) {
+	withSender(t, func(t *testing.T, x *senderFixture) {
 		other := kafka.NewSender(x.senderConfig())
 		defer func() { _ = other.Close(t.Context()) }()
 		var all []dedupe.OutboxMessage
@@ -155,9 +155,9 @@ func TestSenderKeepsCopiesAndGroupsInOnePartition(t *testing.T) {
 
 // Records with the same record key are processed in order. If tenants shared record keys, one tenant's stuck message
 // could block another tenant's.
-func TestSenderGivesEachTenantsKeyItsOwnRecordKey(t *testing.T) {
+func TestSenderUsesDistinctRecordKeysPerTenant(t *testing.T) {
 	t.Parallel()
-	inOffice(t, func(t *testing.T, x *office) {
+	withSender(t, func(t *testing.T, x *senderFixture) {
 		for _, tenant := range []string{"acme", "mallory"} {
 			d := outboxBatch(outboxMessage("a", "", 0))
 			d.Key.Tenant = tenant
@@ -174,7 +174,7 @@ func TestSenderGivesEachTenantsKeyItsOwnRecordKey(t *testing.T) {
 // A null value would delete the key from a compacted topic.
 func TestSenderSendsNoTombstones(t *testing.T) {
 	t.Parallel()
-	inOffice(t, func(t *testing.T, x *office) {
+	withSender(t, func(t *testing.T, x *senderFixture) {
 		o := outboxMessage("a", "", 1)
 		o.Body = nil
 		if err := x.Send(t.Context(), outboxBatch(o)); err != nil {
@@ -186,9 +186,9 @@ func TestSenderSendsNoTombstones(t *testing.T) {
 	})
 }
 
-func TestSenderChecksBeforeItSends(t *testing.T) {
+func TestSenderValidatesAllMessagesBeforeSending(t *testing.T) {
 	t.Parallel()
-	inOffice(t, func(t *testing.T, x *office) {
+	withSender(t, func(t *testing.T, x *senderFixture) {
 		calls := x.Fault(kfake.Fault{Observe: true, Count: -1})
 		for name, change := range map[string]func(*dedupe.OutboxMessage){
 			"no topic": func(o *dedupe.OutboxMessage) { o.To = "" },
@@ -231,9 +231,9 @@ func TestSenderChecksBeforeItSends(t *testing.T) {
 }
 
 // Even the largest message that passes Validate can be sent.
-func TestSenderSendsWhatItsCheckAccepts(t *testing.T) {
+func TestSenderSendsLargestValidMessage(t *testing.T) {
 	t.Parallel()
-	inOffice(t, func(t *testing.T, x *office) {
+	withSender(t, func(t *testing.T, x *senderFixture) {
 		o := outboxMessage("a", "", 1)
 		o.Key = strings.Repeat("k", 255)
 		low, high := 0, 1_000_000
@@ -289,9 +289,9 @@ func TestSenderConfigIsChecked(t *testing.T) {
 	}
 }
 
-func TestOperationsWithOneKeyHaveTheirOwnNamesAndGroups(t *testing.T) {
+func TestOperationsSharingAKeyGetDistinctNamesAndGroups(t *testing.T) {
 	t.Parallel()
-	inOffice(t, func(t *testing.T, x *office) {
+	withSender(t, func(t *testing.T, x *senderFixture) {
 		mail, refund := outboxMessage("a", "", 1), outboxMessage("a", "", 1)
 		mail.Operation, refund.Operation = "mail", "refund"
 		if err := x.Send(t.Context(), outboxBatch(mail, refund)); err != nil {

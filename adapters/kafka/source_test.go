@@ -21,10 +21,10 @@ import (
 
 // A worker shuts down while it is polling and its handlers are running. The handlers respect cancellation, so no
 // attempts are used up, and the next worker can process all the records immediately.
-func TestStopBurnsNoAttempts(t *testing.T) {
+func TestShutdownDoesNotUseUpAttempts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.cfg.Dedupe.MaxAttempts, x.cfg.DrainTimeout, x.cfg.Workers = 1, time.Second, 20
 		var stopped atomic.Bool
 		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
@@ -35,13 +35,13 @@ func TestStopBurnsNoAttempts(t *testing.T) {
 			return ctx.Err()
 		}
 		w := x.start()
-		x.jobs(0, 100)
+		x.produceJobs(0, 100)
 		time.Sleep(5 * time.Second)
 		w.stop()
 		stopped.Store(true)
 		x.start()
 		x.await("the next worker commits all records", 10*time.Second, func() bool { return x.committed()[0] == 100 })
-		x.once(100)
+		x.wantRanOnce(100)
 		if dead := x.dead(); len(dead) > 0 {
 			t.Errorf("got %d dead letters, want none", len(dead))
 		}
@@ -49,27 +49,27 @@ func TestStopBurnsNoAttempts(t *testing.T) {
 }
 
 // On shutdown, running handlers get time to finish, and the offsets of their records are committed.
-func TestStopLetsHandlersEnd(t *testing.T) {
+func TestShutdownLetsHandlersFinish(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.cfg.DrainTimeout = 10 * time.Second
 		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
-			return first(ctx, nil, 3*time.Second)
+			return blockUntil(ctx, nil, 3*time.Second)
 		}
 		w := x.start()
-		x.jobs(0, 10)
+		x.produceJobs(0, 10)
 		time.Sleep(2 * time.Second)
 		w.stop()
 		if got := x.committed()[0]; got != 10 {
 			t.Errorf("got committed offset %d, want 10", got)
 		}
-		x.once(10)
+		x.wantRanOnce(10)
 	})
 }
 
 // Ordering is preserved across failed attempts and while workers join and leave the group.
-func TestOrder(t *testing.T) {
+func TestOrderIsPreservedAcrossRetriesAndRebalances(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		order kafka.Order
@@ -78,7 +78,7 @@ func TestOrder(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				x := newTeam(t, 2)
+				x := newFixture(t, 2)
 				x.kafka.Order, x.kafka.Drain = c.order, time.Second
 				var mu sync.Mutex
 				last, running, most, mixed := map[string]int{}, 0, 0, 0
@@ -91,7 +91,7 @@ func TestOrder(t *testing.T) {
 					running++
 					most = max(most, running)
 					mu.Unlock()
-					err := first(ctx, nil, time.Duration(n*37%200)*time.Millisecond)
+					err := blockUntil(ctx, nil, time.Duration(n*37%200)*time.Millisecond)
 					mu.Lock()
 					defer mu.Unlock()
 					running--
@@ -109,8 +109,8 @@ func TestOrder(t *testing.T) {
 					return nil
 				}
 				w := x.start()
-				x.hot(0, 60, 3)
-				x.hot(1, 60, 3)
+				x.produceKeyed(0, 60, 3)
+				x.produceKeyed(1, 60, 3)
 				for range 5 {
 					next := x.start()
 					time.Sleep(3 * time.Second)
@@ -118,7 +118,7 @@ func TestOrder(t *testing.T) {
 					w = next
 				}
 				x.await("all records are processed", 10*time.Minute, func() bool { return len(x.ran()) == 120 })
-				x.once(120)
+				x.wantRanOnce(120)
 				if (mixed == 0) != (c.keys > 0) {
 					t.Errorf("%d records ran out of order", mixed)
 				}
@@ -130,17 +130,17 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-func nothing(context.Context, *dedupe.Operation, *queue.Message) (dedupe.Result, error) {
+func noopHandler(context.Context, *dedupe.Operation, *queue.Message) (dedupe.Result, error) {
 	return dedupe.Result{}, nil
 }
 
 // Handlers, fingerprints and dead letters all distinguish a null value from an empty value and from the string "null".
 // Reported elsewhere: a null value crashed decoders, or turned into "" or "null".
 // https://github.com/segmentio/kafka-go/issues/659
-func TestNullValues(t *testing.T) {
+func TestNullValueIsDistinctFromEmptyValue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.handle = func(_ context.Context, op *dedupe.Operation, m *queue.Message) error {
 			if (m.Body == nil) != (op.Key().ID == "null") {
 				t.Errorf("%s: got body %#v", op.Key().ID, m.Body)
@@ -152,7 +152,7 @@ func TestNullValues(t *testing.T) {
 		null.Value, empty.Value, text.Value = nil, []byte{}, []byte("null")
 		x.produce(null, empty, text)
 		x.await("the records are processed", time.Minute, func() bool { return x.committed()[0] == 3 })
-		x.once(3)
+		x.wantRanOnce(3)
 		// Reuse the keys with the values swapped. Each record must count as a different request.
 		again := []*kgo.Record{job("", "null", 0), job("", "empty", 0), job("", "text", 0)}
 		again[0].Value, again[1].Value, again[2].Value = []byte{}, []byte("null"), nil
@@ -177,7 +177,7 @@ func TestNullValues(t *testing.T) {
 func TestAttemptsAreBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 2)
+		x := newFixture(t, 2)
 		x.cfg.Dedupe.MaxAttempts = 4
 		x.cfg.Backoff = 10 * time.Second
 		var attempts atomic.Int32
@@ -199,7 +199,7 @@ func TestAttemptsAreBounded(t *testing.T) {
 			header(dead[0], deadletter.AttributeReason) != deadletter.Exhausted {
 			t.Errorf("got %d attempts and %d dead letters, want 4 and 1", attempts.Load(), len(dead))
 		}
-		x.once(3)
+		x.wantRanOnce(3)
 	})
 }
 
@@ -207,7 +207,7 @@ func TestAttemptsAreBounded(t *testing.T) {
 func TestOnlyATombstoneIsSkipped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.kafka.SkipTombstones = true
 		tombstone, empty, keyless, stub := job("a", "tombstone", 0), job("b", "empty", 0), job("", "keyless", 0),
 			job("c", "stub", 0)

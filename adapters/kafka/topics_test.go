@@ -21,16 +21,16 @@ import (
 )
 
 // onTwoTopics runs f with a fixture that consumes the topics "jobs" and "more" and has a Retry topic.
-func onTwoTopics(t *testing.T, f func(t *testing.T, x *team)) {
+func onTwoTopics(t *testing.T, f func(t *testing.T, x *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1, kfake.SeedTopics(1, "more"))
+		x := newFixture(t, 1, kfake.SeedTopics(1, "more"))
 		x.kafka.MoreTopics, x.kafka.Retry = []string{"more"}, "retry"
 		f(t, x)
 	})
 }
 
-func (x *team) produceTo(topic string, records ...*kgo.Record) {
+func (x *fixture) produceTo(topic string, records ...*kgo.Record) {
 	x.t.Helper()
 	defer func(first string) { x.kafka.Topic = first }(x.kafka.Topic)
 	x.kafka.Topic = topic
@@ -39,7 +39,7 @@ func (x *team) produceTo(topic string, records ...*kgo.Record) {
 
 // failOnce installs a handler that sends each record to the Retry topic on the first attempt and returns err on the
 // second. The returned function lists all attempts in the form "key topic record-key".
-func (x *team) failOnce(err error) (attempts func() []string) {
+func (x *fixture) failOnce(err error) (attempts func() []string) {
 	var all []string
 	x.handle = func(_ context.Context, op *dedupe.Operation, m *queue.Message) error {
 		x.mu.Lock()
@@ -57,9 +57,9 @@ func (x *team) failOnce(err error) (attempts func() []string) {
 	}
 }
 
-func TestRetriesAndDeadLettersKeepTheirFirstTopic(t *testing.T) {
+func TestRetriesAndDeadLettersKeepOriginalTopic(t *testing.T) {
 	t.Parallel()
-	onTwoTopics(t, func(t *testing.T, x *team) {
+	onTwoTopics(t, func(t *testing.T, x *fixture) {
 		attempts := x.failOnce(dedupe.Permanent(errors.New("no")))
 		forged := job("eve", "c", 0)
 		forged.Headers = append(forged.Headers,
@@ -101,9 +101,9 @@ func TestProducerCannotChooseTheTopicOfItsDeadLetter(t *testing.T) {
 	}
 }
 
-func TestTopicsOfOneOperationShareTheirKeys(t *testing.T) {
+func TestKeysAreDeduplicatedAcrossTopics(t *testing.T) {
 	t.Parallel()
-	onTwoTopics(t, func(_ *testing.T, x *team) {
+	onTwoTopics(t, func(_ *testing.T, x *fixture) {
 		x.produce(job("", "both", 0))
 		x.produceTo("more", job("", "both", 0), job("", "last", 0))
 		x.start()
@@ -111,13 +111,13 @@ func TestTopicsOfOneOperationShareTheirKeys(t *testing.T) {
 			commits := x.GroupInfo("g")
 			return commits != nil && commits.Commits["jobs"][0].Offset == 1 && commits.Commits["more"][0].Offset == 2
 		})
-		x.once(2)
+		x.wantRanOnce(2)
 	})
 }
 
-// leaveARetryOfMore schedules a retry of a record from the topic "more", replaces the worker with one that consumes
+// leaveOrphanedRetry schedules a retry of a record from the topic "more", replaces the worker with one that consumes
 // only "jobs", and waits until the retry is overdue.
-func (x *team) leaveARetryOfMore() (attempts func() []string, narrow *member) {
+func (x *fixture) leaveOrphanedRetry() (attempts func() []string, narrow *member) {
 	x.t.Helper()
 	attempts = x.failOnce(nil)
 	x.produceTo("more", job("bob", "b", 0))
@@ -133,10 +133,10 @@ func (x *team) leaveARetryOfMore() (attempts func() []string, narrow *member) {
 	return attempts, narrow
 }
 
-func TestRetryOfAnUnreadTopicWaitsForTheDeploy(t *testing.T) {
+func TestRetryFromUnsubscribedTopicWaitsForDeploy(t *testing.T) {
 	t.Parallel()
-	onTwoTopics(t, func(_ *testing.T, x *team) {
-		_, narrow := x.leaveARetryOfMore()
+	onTwoTopics(t, func(_ *testing.T, x *fixture) {
+		_, narrow := x.leaveOrphanedRetry()
 		x.kafka.MoreTopics = []string{"more"}
 		x.start()
 		narrow.stop()
@@ -144,11 +144,11 @@ func TestRetryOfAnUnreadTopicWaitsForTheDeploy(t *testing.T) {
 	})
 }
 
-func TestRetryOfAnUnreadTopicNeverRuns(t *testing.T) {
+func TestRetryFromUnsubscribedTopicIsDeadLettered(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
-	onTwoTopics(t, func(t *testing.T, x *team) {
-		attempts, _ := x.leaveARetryOfMore()
+	onTwoTopics(t, func(t *testing.T, x *fixture) {
+		attempts, _ := x.leaveOrphanedRetry()
 		x.await("the retry is dead-lettered", 5*time.Minute, func() bool { return len(x.dead()) == 1 })
 		deadLetter := x.dead()[0]
 		source, detail := header(deadLetter, deadletter.AttributeSource), header(deadLetter, deadletter.AttributeDetail)
@@ -159,7 +159,7 @@ func TestRetryOfAnUnreadTopicNeverRuns(t *testing.T) {
 	})
 }
 
-func TestWindowCoversTheTopicThatKeepsRecordsLongest(t *testing.T) {
+func TestMaxRedeliveryAgeUsesLongestTopicRetention(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
 	for want, config := range map[time.Duration]map[string]string{
@@ -167,7 +167,7 @@ func TestWindowCoversTheTopicThatKeepsRecordsLongest(t *testing.T) {
 		7 * day:       {"retention.ms": "60000"},
 		queue.Forever: {"cleanup.policy": "compact"},
 	} {
-		onTwoTopics(t, func(t *testing.T, x *team) {
+		onTwoTopics(t, func(t *testing.T, x *fixture) {
 			if err := x.CreateTopic("other", 1, config); err != nil {
 				t.Fatal(err)
 			}
@@ -181,7 +181,7 @@ func TestWindowCoversTheTopicThatKeepsRecordsLongest(t *testing.T) {
 	}
 }
 
-func TestWrongListOfTopicsIsRejected(t *testing.T) {
+func TestInvalidTopicListIsRejected(t *testing.T) {
 	t.Parallel()
 	for topic, want := range map[string]string{
 		"":         "MoreTopics has an empty name",
@@ -191,7 +191,7 @@ func TestWrongListOfTopicsIsRejected(t *testing.T) {
 		"retry":    "Retry is the same as DeadLetter or a consumed topic",
 		"missing":  "create the topic",
 	} {
-		onTwoTopics(t, func(t *testing.T, x *team) {
+		onTwoTopics(t, func(t *testing.T, x *fixture) {
 			x.kafka.MoreTopics = []string{"more", topic}
 			_, err := x.kafka.checked(t.Context())
 			if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), want) {

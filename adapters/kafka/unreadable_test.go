@@ -25,7 +25,7 @@ import (
 const smallLimit = 64 << 10
 
 // sendBatch sends the records as one batch, compressed with gzip unless opts overrides it.
-func (x *team) sendBatch(records []*kgo.Record, opts ...kgo.Opt) {
+func (x *fixture) sendBatch(records []*kgo.Record, opts ...kgo.Opt) {
 	x.t.Helper()
 	client, err := kgo.NewClient(append(append([]kgo.Opt{
 		kgo.SeedBrokers(x.brokers...), kgo.ManualFlushing(), kgo.UnknownTopicRetries(-1),
@@ -63,9 +63,9 @@ func (corruptCompressor) Compress(*bytes.Buffer, []byte, ...kgo.CompressFlag) ([
 	return []byte("this is no gzip"), kgo.CodecGzip
 }
 
-// passesUnreadable sends two unreadable batches of three records, one between valid jobs and one at the end. It checks
+// wantUnreadableSkipped sends two unreadable batches of three records, one between valid jobs and one at the end. It checks
 // that the worker dead-letters a stub for each batch and moves past it.
-func (x *team) passesUnreadable(size int, opts ...kgo.Opt) {
+func (x *fixture) wantUnreadableSkipped(size int, opts ...kgo.Opt) {
 	x.t.Helper()
 	x.produce(job("a", "before", 0))
 	x.sendBatch(zeros(3, size), opts...)
@@ -77,7 +77,7 @@ func (x *team) passesUnreadable(size int, opts ...kgo.Opt) {
 	x.start()
 	x.produce(job("a", "after-restart", 0))
 	x.await("the next worker resumes consuming", time.Minute, func() bool { return x.committed()[0] == 9 })
-	x.once(3)
+	x.wantRanOnce(3)
 	dead := x.dead()
 	if len(dead) != 2 {
 		x.t.Fatalf("got %d dead letters, want one for each batch", len(dead))
@@ -92,21 +92,21 @@ func (x *team) passesUnreadable(size int, opts ...kgo.Opt) {
 func TestUnreadableBatchBecomesAStub(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.kafka.Options = append(x.kafka.Options, kgo.MaxDecompressBatchBytes(smallLimit))
-		x.passesUnreadable(smallLimit / 2)
+		x.wantUnreadableSkipped(smallLimit / 2)
 	})
 	synctest.Test(t, func(t *testing.T) {
-		newTeam(t, 1).passesUnreadable(1000, kgo.WithCompressor(corruptCompressor{}))
+		newFixture(t, 1).wantUnreadableSkipped(1000, kgo.WithCompressor(corruptCompressor{}))
 	})
 }
 
 // An unreadable batch is not skipped until its stub is in the dead-letter topic. Until then, a worker with a higher
 // decompression limit can still process all of its records.
-func TestBatchWaitsForItsStub(t *testing.T) {
+func TestUnreadableBatchIsNotSkippedUntilStubIsWritten(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		stalls := 0
 		x.kafka.Retry, x.kafka.StallAfter, x.kafka.Logger = "retry", 20*time.Second, onStall(func(stall) { stalls++ })
 		x.kafka.Options = append(x.kafka.Options, kgo.MaxDecompressBatchBytes(smallLimit))
@@ -114,7 +114,7 @@ func TestBatchWaitsForItsStub(t *testing.T) {
 			Keys: []kmsg.Key{kmsg.Produce}, Topic: "dead", Err: kerr.TopicAuthorizationFailed, Count: -1,
 		})
 		x.sendBatch(zeros(3, smallLimit/2))
-		x.jobs(0, 1)
+		x.produceJobs(0, 1)
 		w := x.start()
 		time.Sleep(90 * time.Second)
 		h := w.worker.Health()
@@ -125,28 +125,28 @@ func TestBatchWaitsForItsStub(t *testing.T) {
 		x.kafka.Options = x.options
 		x.start()
 		x.await("all records are processed", time.Minute, func() bool { return x.committed()[0] == 4 })
-		x.once(4)
+		x.wantRanOnce(4)
 	})
 }
 
-// unpacked counts the bytes that a client has decompressed and kept.
-type unpacked struct{ atomic.Int64 }
+// decompressedCounter counts the bytes that a client has decompressed and kept.
+type decompressedCounter struct{ atomic.Int64 }
 
 // OnFetchBatchRead implements [kgo.HookFetchBatchRead].
-func (u *unpacked) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m kgo.FetchBatchMetrics) {
+func (u *decompressedCounter) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m kgo.FetchBatchMetrics) {
 	u.Add(int64(m.UncompressedBytes))
 }
 
 // One fetch can hold hundreds of batches that each stay just below the limit.
-func TestManyLargeBatchesDoNotFillTheMemory(t *testing.T) {
+func TestManyLargeBatchesDoNotExhaustMemory(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
-		var seen unpacked
+		x := newFixture(t, 1)
+		var seen decompressedCounter
 		x.kafka.Options = append(x.kafka.Options, kgo.MaxDecompressBatchBytes(smallLimit))
 		x.kafka.MaxBytes, x.kafka.Hooks = smallLimit, []kgo.Hook{&seen}
 		x.handle = func(ctx context.Context, _ *dedupe.Operation, _ *queue.Message) error {
-			return first(ctx, nil, 10*time.Second)
+			return blockUntil(ctx, nil, 10*time.Second)
 		}
 		x.sendBatch(zeros(12, smallLimit-1000), kgo.ProducerBatchMaxBytes(smallLimit))
 		x.start()
@@ -155,16 +155,16 @@ func TestManyLargeBatchesDoNotFillTheMemory(t *testing.T) {
 			t.Errorf("got %d bytes in memory, want 1 to %d", got, 5*smallLimit)
 		}
 		x.await("all records are processed", 5*time.Minute, func() bool { return x.committed()[0] == 12 })
-		x.once(12)
+		x.wantRanOnce(12)
 	})
 }
 
 // If the client fails to fetch a partition's committed offset, it reports the error only once and never consumes the
 // partition, so Health must keep reporting it.
-func TestPartitionWithoutItsOffsetStaysInHealth(t *testing.T) {
+func TestHealthKeepsReportingFailedOffsetFetch(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 2)
+		x := newFixture(t, 2)
 		x.Fault(kfake.Fault{
 			Keys: []kmsg.Key{kmsg.OffsetFetch}, Topic: "jobs",
 			Partitions: []int32{1}, Err: kerr.UnknownServerError, Count: -1,
@@ -178,10 +178,10 @@ func TestPartitionWithoutItsOffsetStaysInHealth(t *testing.T) {
 }
 
 // A program that uses the source directly, without a consumer, may ack the placeholder record of an unreadable batch.
-func TestAckOfABatchWritesItsStub(t *testing.T) {
+func TestAckingUnreadableBatchWritesStub(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := newTeam(t, 1)
+		x := newFixture(t, 1)
 		x.sendBatch(zeros(3, 1000), kgo.WithCompressor(corruptCompressor{}))
 		s, err := x.kafka.checked(t.Context())
 		if err != nil {

@@ -34,7 +34,7 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
-func TestAttributesComeInTheOrderOfTheirNames(t *testing.T) {
+func TestAttributesAreSortedByName(t *testing.T) {
 	t.Parallel()
 	q := memqueue.New(memqueue.Config{})
 	q.Send(memqueue.Message{
@@ -50,7 +50,7 @@ func TestAttributesComeInTheOrderOfTheirNames(t *testing.T) {
 	}
 }
 
-func TestAReceiptOfAnotherQueueSettlesNothing(t *testing.T) {
+func TestReceiptFromAnotherQueueIsRejected(t *testing.T) {
 	t.Parallel()
 	one, two := memqueue.New(memqueue.Config{}), memqueue.New(memqueue.Config{})
 	one.Send(memqueue.Message{}, memqueue.Message{})
@@ -75,7 +75,7 @@ func TestAReceiptOfAnotherQueueSettlesNothing(t *testing.T) {
 	}
 }
 
-func TestCloseGivesBackAtOnceAndOnlyItsOwn(t *testing.T) {
+func TestCloseImmediatelyRequeuesOnlyItsOwnMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := memqueue.New(memqueue.Config{})
 		ids := q.Send(memqueue.Message{}, memqueue.Message{}, memqueue.Message{})
@@ -100,7 +100,7 @@ func TestCloseGivesBackAtOnceAndOnlyItsOwn(t *testing.T) {
 	})
 }
 
-func TestAnEndedVisibilityIsNotHeldThoughNobodyHasTheMessage(t *testing.T) {
+func TestMessageIsNotHeldAfterVisibilityTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := memqueue.New(memqueue.Config{VisibilityTimeout: 10 * time.Second})
 		q.Send(memqueue.Message{})
@@ -118,7 +118,7 @@ func TestAnEndedVisibilityIsNotHeldThoughNobodyHasTheMessage(t *testing.T) {
 	})
 }
 
-func TestCloseWakesAWorkerThatWaits(t *testing.T) {
+func TestCloseWakesWaitingWorker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := memqueue.New(memqueue.Config{})
 		q.Send(memqueue.Message{})
@@ -138,7 +138,7 @@ func TestCloseWakesAWorkerThatWaits(t *testing.T) {
 }
 
 // Closing a source does not release a message that timed out and has since been received by another source.
-func TestCloseLeavesWhatWasTakenOver(t *testing.T) {
+func TestCloseIgnoresMessageHeldByAnotherSource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := memqueue.New(memqueue.Config{VisibilityTimeout: 10 * time.Second})
 		q.Send(memqueue.Message{})
@@ -154,7 +154,7 @@ func TestCloseLeavesWhatWasTakenOver(t *testing.T) {
 	})
 }
 
-func TestWhatAQueueTells(t *testing.T) {
+func TestQueueReportsLengthReceiveCountAndDeadLetters(t *testing.T) {
 	t.Parallel()
 	q := memqueue.New(memqueue.Config{})
 	ids := q.Send(memqueue.Message{Group: "g", Body: []byte("one")}, memqueue.Message{Group: "g", Body: []byte("two")})
@@ -187,7 +187,7 @@ func TestWhatAQueueTells(t *testing.T) {
 	}
 }
 
-func TestOfAGroupSeveralCanComeInOneReceive(t *testing.T) {
+func TestReceiveCanReturnSeveralMessagesFromOneGroup(t *testing.T) {
 	t.Parallel()
 	q := memqueue.New(memqueue.Config{})
 	ids := q.Send(memqueue.Message{Group: "a"}, memqueue.Message{Group: "b"}, memqueue.Message{Group: "a"})
@@ -198,7 +198,7 @@ func TestOfAGroupSeveralCanComeInOneReceive(t *testing.T) {
 	}
 }
 
-func TestOnlyWhatIsHeldCanBeRevoked(t *testing.T) {
+func TestOnlyHeldMessagesCanBeRevoked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := memqueue.New(memqueue.Config{VisibilityTimeout: 10 * time.Second})
 		ids := q.Send(memqueue.Message{}, memqueue.Message{})

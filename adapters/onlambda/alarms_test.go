@@ -21,9 +21,9 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// A site simulates what the Terraform module deploys: a function, its event source mapping, its schedule and all
+// A deployment simulates what the Terraform module deploys: a function, its event source mapping, its schedule and all
 // alarms.
-type site struct {
+type deployment struct {
 	*harness
 
 	f       function
@@ -36,11 +36,11 @@ type site struct {
 	noMapping, noSchedule bool
 }
 
-func newSite(t *testing.T, h *harness) *site {
+func newDeployment(t *testing.T, h *harness) *deployment {
 	t.Helper()
 	h.allowReceives("100")
 	h.change = func(c *consumer.Config) { c.Reconciler.ScanInterval = reconcile.NeverScan }
-	s := &site{
+	s := &deployment{
 		harness: h, metrics: alarmtest.SamplesByMetric{},
 		alarms:  alarmtest.ReadTerraformAlarms(t, "function_alarms.tf"),
 		queue:   alarmtest.SQSMetricsPublisher{Server: h.server, Name: h.name, DeadLetters: h.dead},
@@ -63,7 +63,7 @@ func every(minutes int) func(int) []string {
 }
 
 // deploy applies change on top of the current configuration and starts a new process.
-func (s *site) deploy(change func(*consumer.Config)) {
+func (s *deployment) deploy(change func(*consumer.Config)) {
 	before := s.change
 	s.change = func(c *consumer.Config) {
 		before(c)
@@ -73,7 +73,7 @@ func (s *site) deploy(change func(*consumer.Config)) {
 }
 
 // run simulates the given number of minutes and returns the alarms that fired.
-func (s *site) run(minutes int) (fired []string) {
+func (s *deployment) run(minutes int) (fired []string) {
 	began := time.Now()
 	for minute := range minutes {
 		ids := s.traffic(minute)
@@ -98,7 +98,7 @@ func (s *site) run(minutes int) (fired []string) {
 	return fired
 }
 
-func (s *site) serveUntil(end time.Time) {
+func (s *deployment) serveUntil(end time.Time) {
 	visible := func(m awstest.Message) bool { return !m.VisibleAt.After(time.Now()) }
 	for time.Now().Before(end) {
 		if !s.noMapping && slices.ContainsFunc(s.server.Messages(s.name), visible) {
@@ -113,7 +113,7 @@ func failWith(err error) func(context.Context, string) error {
 }
 
 // sendsReceipts configures each refund to send a receipt through the outbox.
-func (s *site) sendsReceipts(c *consumer.Config) {
+func (s *deployment) sendsReceipts(c *consumer.Config) {
 	receipts, _ := s.makeQueue("receipts", nil)
 	c.Dedupe.Sender = sqs.NewSender(sqs.SenderConfig{Client: s.client})
 	c.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, in refund) (string, error) {
@@ -124,84 +124,84 @@ func (s *site) sendsReceipts(c *consumer.Config) {
 
 // An incident is a failure injected into a healthy deployment. The listed alarms must fire within 30 minutes.
 type incident struct {
-	begin  func(*site)
+	begin  func(*deployment)
 	alarms string
 }
 
-func incidentsOfTheFunction() map[string]incident {
+func functionIncidents() map[string]incident {
 	always := func() bool { return true }
 	return map[string]incident{
-		"the mapping is disabled":  {func(s *site) { s.noMapping = true }, "oldest_message"},
-		"the schedule is disabled": {func(s *site) { s.noSchedule = true }, "no_reconcile"},
-		"the function crashes at startup": {func(s *site) {
+		"the mapping is disabled":  {func(s *deployment) { s.noMapping = true }, "oldest_message"},
+		"the schedule is disabled": {func(s *deployment) { s.noSchedule = true }, "no_reconcile"},
+		"the function crashes at startup": {func(s *deployment) {
 			s.f = func(context.Context, json.RawMessage) error { return errBank }
 		}, "no_reconcile no_progress"},
-		"a setting is wrong": {func(s *site) {
+		"a setting is wrong": {func(s *deployment) {
 			s.deploy(func(c *consumer.Config) { c.Workers = -1 })
 		}, "no_reconcile no_progress"},
-		"the store is down": {func(s *site) {
+		"the store is down": {func(s *deployment) {
 			s.breakTable(awstest.FailBefore("", 500, "InternalServerError"), always)
 		}, "operation_fails no_reconcile"},
-		"IAM denies all writes while one refund is pending": {func(s *site) {
+		"IAM denies all writes while one refund is pending": {func(s *deployment) {
 			s.traffic = every(1000)
 			s.server.Inject(awstest.FailBefore("PutItem", 400, "AccessDeniedException"))
 		}, "operation_fails"},
-		"IAM denies the scheduled run's query": {func(s *site) {
+		"IAM denies the scheduled run's query": {func(s *deployment) {
 			s.server.Inject(awstest.FailBefore("Query", 400, "AccessDeniedException"))
 		}, "no_reconcile"},
 	}
 }
 
-func incidentsOfAnOperation() map[string]incident {
+func operationIncidents() map[string]incident {
 	return map[string]incident{
-		"the provider is down while one refund is pending": {func(s *site) {
+		"the provider is down while one refund is pending": {func(s *deployment) {
 			s.traffic = every(1000)
 			s.before = failWith(dedupe.Unavailable(errBank))
 		}, "operation_fails"},
-		"the provider is down, and duplicates are deleted": {func(s *site) {
+		"the provider is down, and duplicates are deleted": {func(s *deployment) {
 			paid := s.payments()[0]
 			s.traffic = func(minute int) []string { return append(every(10)(minute), paid) }
 			s.before = failWith(dedupe.Unavailable(errBank))
 		}, "operation_fails"},
-		"every message fails": {func(s *site) {
+		"every message fails": {func(s *deployment) {
 			s.before = failWith(dedupe.NotCommitted(errBank))
 		}, "operation_fails"},
-		"every handler times out": {func(s *site) { s.before = takes(time.Hour) }, "operation_fails"},
-		"every message is malformed": {func(s *site) {
+		"every handler times out": {func(s *deployment) { s.before = takes(time.Hour) }, "operation_fails"},
+		"every message is malformed": {func(s *deployment) {
 			s.traffic = func(int) []string { return []string{""} }
 		}, "operation_fails messages_rejected"},
-		"one outcome is unknown, and there is no lookup function": {func(s *site) {
+		"one outcome is unknown, and there is no lookup function": {func(s *deployment) {
 			s.deploy(func(c *consumer.Config) { c.Recovery = dedupe.AtMostOnce() })
-			s.after = once("timed-out", errBank)
+			s.after = failOnce("timed-out", errBank)
 			s.send("timed-out")
 			s.sent++
 		}, "needs_attention"},
-		"outbox messages cannot be sent": {func(s *site) {
+		"outbox messages cannot be sent": {func(s *deployment) {
 			s.deploy(s.sendsReceipts)
 			s.server.Inject(awstest.FailBefore("SendMessageBatch", 400, "AccessDenied"))
 		}, "operation_fails outbox_unsent"},
-		"one operation under SameKey has used up its attempts": {func(s *site) {
+		"one operation under SameKey has used up its attempts": {func(s *deployment) {
 			s.deploy(func(c *consumer.Config) {
 				c.Recovery = dedupe.SameKey(24 * time.Hour)
 				c.Dedupe.MaxAttempts = 1
 			})
-			s.before = once("exhausted", errBank)
+			s.before = failOnce("exhausted", errBank)
 			s.send("exhausted")
 			s.sent++
 		}, "needs_attention"},
 	}
 }
 
-func TestEachWayToBeStuckPagesWithinThirtyMinutes(t *testing.T) {
+func TestEveryIncidentPagesWithinThirtyMinutes(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
-	incidents := incidentsOfTheFunction()
-	maps.Copy(incidents, incidentsOfAnOperation())
+	incidents := functionIncidents()
+	maps.Copy(incidents, operationIncidents())
 	for name, incident := range incidents {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			inBubble(t, "refunds", func(t *testing.T, h *harness) {
-				s := newSite(t, h)
+				s := newDeployment(t, h)
 				if fired := s.run(11); fired != nil {
 					t.Fatalf("got %q before the incident, want no alarm", fired)
 				}
@@ -221,7 +221,7 @@ func TestALateScanRaisesATicket(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	inBubble(t, "refunds", func(t *testing.T, h *harness) {
-		s := newSite(t, h)
+		s := newDeployment(t, h)
 		for batch := range slices.Chunk(numbered(400), 10) {
 			s.send(batch...)
 			s.sent += len(batch)
@@ -250,16 +250,16 @@ func TestALateScanRaisesATicket(t *testing.T) {
 	})
 }
 
-func TestOrdinaryRetriesDeclinesAndQuietHoursPageNobody(t *testing.T) {
+func TestOrdinaryRetriesDeclinesAndIdlePeriodsDoNotPage(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds", func(t *testing.T, h *harness) {
-		s := newSite(t, h)
+		s := newDeployment(t, h)
 		fired := s.run(5)
 		s.before = failWith(dedupe.Unavailable(errBank))
 		fired = append(fired, s.run(5)...)
 
-		s.before = once("declined", dedupe.Permanent(errBank))
-		s.after = once("timed-out", errBank)
+		s.before = failOnce("declined", dedupe.Permanent(errBank))
+		s.after = failOnce("timed-out", errBank)
 		s.traffic = func(minute int) []string { return map[int][]string{20: {"declined"}, 40: {"timed-out"}}[minute] }
 		if fired = append(fired, s.run(80)...); fired != nil {
 			t.Errorf("got alarms %q, want none", fired)

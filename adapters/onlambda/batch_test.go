@@ -29,8 +29,8 @@ import (
 
 var errBank = errors.New("the bank says no to secret-iban")
 
-// once returns a hook that fails with err the first time it is called for the given refund.
-func once(id string, err error) func(context.Context, string) error {
+// failOnce returns a hook that fails with err the first time it is called for the given refund.
+func failOnce(id string, err error) func(context.Context, string) error {
 	var first sync.Once
 	return func(_ context.Context, got string) (failure error) {
 		if got == id {
@@ -40,13 +40,13 @@ func once(id string, err error) func(context.Context, string) error {
 	}
 }
 
-func TestNoMappingLosesAMessage(t *testing.T) {
+func TestNoMessageIsLostWithOrWithoutPartialResponses(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"refunds", "refunds.fifo"} {
 		for _, m := range []mapping{{}, {partial: true, cold: true}} {
 			inBubble(t, name, func(_ *testing.T, h *harness) {
-				retried := once("b-retried", dedupe.NotCommitted(errBank))
-				h.after = once("d-unknown", errBank)
+				retried := failOnce("b-retried", dedupe.NotCommitted(errBank))
+				h.after = failOnce("d-unknown", errBank)
 				h.before = func(ctx context.Context, id string) error {
 					if id == "c-declined" {
 						return dedupe.Permanent(errBank)
@@ -64,7 +64,7 @@ func TestNoMappingLosesAMessage(t *testing.T) {
 func TestAFailedInvocationKeepsOnlyUnfinishedMessages(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds", func(t *testing.T, h *harness) {
-		h.before = once("b", dedupe.NotCommitted(errBank))
+		h.before = failOnce("b", dedupe.NotCommitted(errBank))
 		h.send("a", "b", "c")
 		err := h.invoke(h.process(), h.event(h.receive(10)))
 		wantError(t, err, "1 of 3 messages will be retried")
@@ -90,7 +90,7 @@ func TestLambdaDeletesIfOurDeleteFails(t *testing.T) {
 	})
 }
 
-func TestEnvelopesAndOutboxMessages(t *testing.T) {
+func TestDuplicateEventBridgeEventsSendOneOutboxMessage(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds", func(t *testing.T, h *harness) {
 		receipts, _ := h.makeQueue("receipts", nil)
@@ -160,7 +160,7 @@ func TestAMessageStaysHiddenAfterALongBatchingWindow(t *testing.T) {
 	}
 }
 
-func TestAGroupThatAnotherInvocationHasIsNotStarted(t *testing.T) {
+func TestGroupHeldByAnotherInvocationIsNotStarted(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds.fifo", func(t *testing.T, h *harness) {
 		h.send("a", "b")
@@ -189,15 +189,15 @@ func TestConcurrentInvocationsShareAProcess(t *testing.T) {
 	})
 }
 
-// hidden wraps a source and exposes only the methods of queue.Source.
-type hidden struct{ queue.Source }
+// plainSource wraps a source and exposes only the methods of queue.Source.
+type plainSource struct{ queue.Source }
 
-func TestAMisconfigurationSaysWhatToDoAndLosesNothing(t *testing.T) {
+func TestMisconfigurationReturnsAdviceAndKeepsMessages(t *testing.T) {
 	t.Parallel()
 	for text, spoil := range map[string]func(*harness, *consumer.Config){
 		"its own function":     func(h *harness, _ *consumer.Config) { h.arn += "-old" },
 		"Recovery is required": func(_ *harness, c *consumer.Config) { c.Recovery = dedupe.Recovery{} },
-		"embeds *sqs.Source":   func(_ *harness, c *consumer.Config) { c.Source = hidden{c.Source} },
+		"embeds *sqs.Source":   func(_ *harness, c *consumer.Config) { c.Source = plainSource{c.Source} },
 		"remove MaxPartial":    func(_ *harness, c *consumer.Config) { c.MaxPartial = 5 },
 		"Dedupe.Window":        func(_ *harness, c *consumer.Config) { c.Dedupe.Window = time.Hour },
 	} {
@@ -212,7 +212,7 @@ func TestAMisconfigurationSaysWhatToDoAndLosesNothing(t *testing.T) {
 	}
 }
 
-func TestAnEventOfAnotherKindFails(t *testing.T) {
+func TestUnsupportedEventFailsInvocation(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds", func(t *testing.T, h *harness) {
 		for _, event := range []string{
@@ -224,7 +224,7 @@ func TestAnEventOfAnotherKindFails(t *testing.T) {
 	})
 }
 
-func TestAMappingToReconcileLosesNothing(t *testing.T) {
+func TestBatchSentToReconcileHandlerIsNotLost(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds", func(t *testing.T, h *harness) {
 		h.send("a")

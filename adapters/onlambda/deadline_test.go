@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestTheDeadlineLeavesNoUnknownOutcome(t *testing.T) {
+func TestInvocationDeadlineDoesNotCauseUnknownOutcomes(t *testing.T) {
 	t.Parallel()
 	for each, n := range map[time.Duration]int{4 * time.Second: 60, 12 * time.Second: 4} {
 		inBubble(t, "refunds.fifo", func(t *testing.T, h *harness) {
@@ -37,7 +37,7 @@ func TestTheDeadlineLeavesNoUnknownOutcome(t *testing.T) {
 }
 
 // Even if all handlers so far were fast, the next one may be slow.
-func TestNoHandlerStartsInTheLastThird(t *testing.T) {
+func TestNoHandlerStartsInLastThirdOfInvocation(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds.fifo", func(t *testing.T, h *harness) {
 		h.before = takes(2 * time.Second)
@@ -46,7 +46,7 @@ func TestNoHandlerStartsInTheLastThird(t *testing.T) {
 	})
 }
 
-func TestABatchThatIsFarTooLargeMakesNoDeadLetter(t *testing.T) {
+func TestOversizedBatchDoesNotCauseDeadLetters(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	for _, window := range []time.Duration{0, time.Minute} {
@@ -76,7 +76,7 @@ func TestAShortTimeoutIsRejectedWithAdvice(t *testing.T) {
 	})
 }
 
-func TestWhatOutlivesItsInvocationEndsTheProcess(t *testing.T) {
+func TestProcessExitsIfCallOutlivesInvocation(t *testing.T) {
 	t.Parallel()
 	for _, who := range []string{"handler", "lookup function", "scheduled run's lookup function"} {
 		// With the short limit, the consumer's own timeout expires before the invocation's deadline.
@@ -89,7 +89,7 @@ func TestWhatOutlivesItsInvocationEndsTheProcess(t *testing.T) {
 				h.before = func(ctx context.Context, _ string) error { return h.lookedUp(ctx) }
 				h.send("a")
 				if who != "handler" {
-					h.before = once("a", errBank)
+					h.before = failOnce("a", errBank)
 					h.deliver(mapping{}, h.process(), h.receive(1))
 					<-time.After(10 * time.Minute)
 				}
@@ -126,7 +126,7 @@ func (s *slowSink) Append(ctx context.Context, entries []audit.Entry) error {
 	return takes(s.each)(ctx, "")
 }
 
-func TestNothingIsLeftBehind(t *testing.T) {
+func TestInvocationFlushesBuffersAndLeaksNoGoroutines(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds", func(t *testing.T, h *harness) {
 		sink := &slowSink{each: 300 * time.Millisecond}
@@ -138,7 +138,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 		}
 		h.flush = append(h.flush, trail.Flush,
 			func(context.Context) error { exported.Add(buffered.Swap(0)); return nil })
-		h.after = once("b", errBank)
+		h.after = failOnce("b", errBank)
 		h.server.Inject(awstest.Delay("DeleteMessageBatch", time.Second, 0))
 		h.send("a", "b")
 		f, before := h.process(), goroutines()
@@ -157,7 +157,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 	})
 }
 
-func TestAFlushThatHangsFailsTheInvocationInTime(t *testing.T) {
+func TestHangingFlushFailsInvocationBeforeDeadline(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds", func(t *testing.T, h *harness) {
 		second := errors.New("not called")
@@ -196,7 +196,7 @@ func (h *harness) record(id string) store.Record {
 	return must(h.config().Store.Load(h.t.Context(), store.Key{Operation: "refund", ID: id}))
 }
 
-func TestAHandlerThatUsesUpItsInvocationUsesUpAnAttempt(t *testing.T) {
+func TestHandlerTimeoutCountsAsAttempt(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds.fifo", func(t *testing.T, h *harness) {
 		runs, began := h.hangFor("slow"), time.Now()
@@ -212,7 +212,7 @@ func TestAHandlerThatUsesUpItsInvocationUsesUpAnAttempt(t *testing.T) {
 	})
 }
 
-func TestAHandlerThatStartedLateKeepsItsAttempt(t *testing.T) {
+func TestTimeoutAfterLateStartDoesNotCountAsAttempt(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds.fifo", func(t *testing.T, h *harness) {
 		runs := h.hangFor("late")
@@ -230,7 +230,7 @@ func TestAHandlerThatStartedLateKeepsItsAttempt(t *testing.T) {
 }
 
 // Each redelivery of the first message in a FIFO group also raises the receive count of the messages behind it.
-func TestAHeadThatIsAlwaysUnavailableTakesNoFollowerToTheDeadLetters(t *testing.T) {
+func TestFailingFIFOHeadDoesNotDeadLetterRestOfGroup(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds.fifo", func(_ *testing.T, h *harness) {
 		h.before = func(_ context.Context, id string) error {

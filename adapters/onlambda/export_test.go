@@ -8,9 +8,9 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 )
 
-// Exiting is like [SQS] but calls exit instead of terminating the process. It writes metrics to out under the function
+// SQSWithExit is like [SQS] but calls exit instead of terminating the process. It writes metrics to out under the function
 // name claimonce-refunds.
-func Exiting(
+func SQSWithExit(
 	exit func(error), out io.Writer, cfg consumer.Config, flush ...func(context.Context) error,
 ) func(context.Context, json.RawMessage) error {
 	f := newLambdaHandler(cfg, flush)

@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-func TestTheProcessReallyEnds(t *testing.T) {
+func TestRealProcessExitsIfHandlerOutlivesInvocation(t *testing.T) {
 	t.Parallel()
 	const child = "CLAIMONCE_TEST_EXITS"
 	if os.Getenv(child) != "" {
@@ -35,7 +35,7 @@ func TestTheProcessReallyEnds(t *testing.T) {
 	}
 }
 
-func TestTheLargestBatchNeedsFewConnections(t *testing.T) {
+func TestMaximumBatchUsesBoundedConnections(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds", func(t *testing.T, h *harness) {
 		h.before, h.change = takes(time.Second), func(c *consumer.Config) { c.Store = memstore.New() }

@@ -123,7 +123,7 @@ func (h *harness) config() consumer.Config {
 
 // process simulates a cold start and returns the Lambda handler of the new process.
 func (h *harness) process() function {
-	return onlambda.Exiting(func(error) { h.exits.Add(1) }, &h.stdout, h.config(), h.flush...)
+	return onlambda.SQSWithExit(func(error) { h.exits.Add(1) }, &h.stdout, h.config(), h.flush...)
 }
 
 // refund wraps pay in a step, for handlers that do more than make the payment.

@@ -19,7 +19,7 @@ import (
 
 // The handler runs its step in a goroutine and stops waiting on cancellation. This is a common way to wrap a client
 // that does not accept a context.
-func TestAStepThatOutlivesItsHandlerEndsTheProcess(t *testing.T) {
+func TestProcessExitsIfStepOutlivesHandler(t *testing.T) {
 	t.Parallel()
 	for late, exits := range map[time.Duration]int32{time.Hour: 1, time.Second: 0} {
 		inBubble(t, "refunds", func(t *testing.T, h *harness) {
@@ -42,7 +42,7 @@ func TestAStepThatOutlivesItsHandlerEndsTheProcess(t *testing.T) {
 	}
 }
 
-func TestASenderThatHangsEndsNoProcessAndMakesNoDeadLetter(t *testing.T) {
+func TestHangingSenderDoesNotCauseExitOrDeadLetter(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds", func(t *testing.T, h *harness) {
 		receipts, _ := h.makeQueue("receipts", nil)
@@ -67,7 +67,7 @@ func TestASenderThatHangsEndsNoProcessAndMakesNoDeadLetter(t *testing.T) {
 }
 
 // On Lambda Managed Instances, one process serves several invocations at a time.
-func TestAnOverrunLetsTheOtherInvocationsOfItsProcessFinish(t *testing.T) {
+func TestExitWaitsForConcurrentInvocations(t *testing.T) {
 	t.Parallel()
 	for _, who := range []string{"handler", "lookup function"} {
 		t.Run(who, func(t *testing.T) {
@@ -84,7 +84,7 @@ func TestAnOverrunLetsTheOtherInvocationsOfItsProcessFinish(t *testing.T) {
 					return errBank
 				}
 				exits := make(chan error, 10)
-				f := onlambda.Exiting(func(why error) { exits <- why }, &h.stdout, h.config())
+				f := onlambda.SQSWithExit(func(why error) { exits <- why }, &h.stdout, h.config())
 				h.send("overruns")
 				if who == "lookup function" {
 					h.lookedUp = hang
@@ -122,16 +122,16 @@ func TestAnOverrunLetsTheOtherInvocationsOfItsProcessFinish(t *testing.T) {
 	}
 }
 
-// silence makes all subsequent calls to the service hang.
-func (h *harness) silence(service string) {
+// hangService makes all subsequent calls to the service hang.
+func (h *harness) hangService(service string) {
 	h.server.Inject(awstest.Fault{
 		Match:  func(c awstest.Call) bool { return c.Service == service },
 		Before: func(ctx context.Context, _ awstest.Call) { <-ctx.Done() },
 	})
 }
 
-// invokeInSilence invokes f and checks that it neither leaks a goroutine nor exits the process.
-func (h *harness) invokeInSilence(f function, event string) error {
+// invokeNoLeaks invokes f and checks that it neither leaks a goroutine nor exits the process.
+func (h *harness) invokeNoLeaks(f function, event string) error {
 	h.t.Helper()
 	before := goroutines()
 	err := h.invoke(f, event)
@@ -141,7 +141,7 @@ func (h *harness) invokeInSilence(f function, event string) error {
 	return err
 }
 
-func TestASilentSQSIsNamedAndEndsNoProcess(t *testing.T) {
+func TestUnresponsiveSQSIsReportedWithoutExiting(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		warm   bool
@@ -167,8 +167,8 @@ func TestASilentSQSIsNamedAndEndsNoProcess(t *testing.T) {
 				h.send("a")
 				event := h.event(h.receive(1))
 				<-time.After(c.age)
-				h.silence("sqs")
-				err := h.invokeInSilence(f, event)
+				h.hangService("sqs")
+				err := h.invokeNoLeaks(f, event)
 				if c.want != "" {
 					wantError(t, err, c.want)
 					wantError(t, err, "VPC")
@@ -180,7 +180,7 @@ func TestASilentSQSIsNamedAndEndsNoProcess(t *testing.T) {
 	}
 }
 
-func TestASilentStoreEndsNoProcess(t *testing.T) {
+func TestUnresponsiveStoreDoesNotCauseExit(t *testing.T) {
 	t.Parallel()
 	// A handler that returns late leaves less time to store its outcome.
 	for name, runs := range map[string]time.Duration{"at once": 0, "late": timeout - 4*time.Second} {
@@ -188,33 +188,33 @@ func TestASilentStoreEndsNoProcess(t *testing.T) {
 			t.Parallel()
 			inBubble(t, "refunds", func(t *testing.T, h *harness) {
 				h.after = func(context.Context, string) error {
-					h.silence("dynamodb")
+					h.hangService("dynamodb")
 					<-time.After(runs)
 					return nil
 				}
 				h.send("a")
-				wantError(t, h.invokeInSilence(h.process(), h.event(h.receive(1))), "1 of 1 messages will be retried")
+				wantError(t, h.invokeNoLeaks(h.process(), h.event(h.receive(1))), "1 of 1 messages will be retried")
 			})
 		})
 	}
 }
 
-// silentBlobs is a blob store whose writes hang until they are canceled.
-type silentBlobs struct{ results.BlobStore }
+// hangingBlobs is a blob store whose writes hang until they are canceled.
+type hangingBlobs struct{ results.BlobStore }
 
-func (silentBlobs) CheckAtStartup(context.Context) error { return nil }
+func (hangingBlobs) CheckAtStartup(context.Context) error { return nil }
 
-func (silentBlobs) Put(ctx context.Context, _ string, _ []byte, _ time.Time) error {
+func (hangingBlobs) Put(ctx context.Context, _ string, _ []byte, _ time.Time) error {
 	<-ctx.Done()
 	return ctx.Err()
 }
 
-func TestASilentBlobStoreCostsALateHandlerOnlyItsResult(t *testing.T) {
+func TestLateHandlerCompletesWithoutResultIfBlobStoreHangs(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds", func(t *testing.T, h *harness) {
 		h.change = func(c *consumer.Config) {
 			c.Dedupe.MaxResultBytes = 4 << 10
-			c.Dedupe.Results = must(results.New(results.Config{Blobs: silentBlobs{}}))
+			c.Dedupe.Results = must(results.New(results.Config{Blobs: hangingBlobs{}}))
 			c.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, in refund) ([]byte, error) {
 				_, err := h.refund(ctx, op, in)
 				<-time.After(timeout - 3*time.Second)
@@ -224,7 +224,7 @@ func TestASilentBlobStoreCostsALateHandlerOnlyItsResult(t *testing.T) {
 			})
 		}
 		h.send("a")
-		if err := h.invokeInSilence(h.process(), h.event(h.receive(1))); err != nil {
+		if err := h.invokeNoLeaks(h.process(), h.event(h.receive(1))); err != nil {
 			t.Error(err)
 		}
 		if rec := h.record("a"); rec.Result == nil || rec.Result.Omitted == "" {
@@ -233,27 +233,27 @@ func TestASilentBlobStoreCostsALateHandlerOnlyItsResult(t *testing.T) {
 	})
 }
 
-func TestALookupResultThatCannotBeWrittenEndsNoProcess(t *testing.T) {
+func TestFailureToStoreLookupResultDoesNotCauseExit(t *testing.T) {
 	t.Parallel()
 	for _, asker := range []string{"a redelivery", "a scheduled run"} {
 		t.Run(asker, func(t *testing.T) {
 			t.Parallel()
 			inBubble(t, "refunds", func(_ *testing.T, h *harness) {
 				f := h.process()
-				h.after = once("a", errBank)
+				h.after = failOnce("a", errBank)
 				h.send("a")
 				h.deliver(mapping{}, f, h.receive(1))
 				<-time.After(10 * time.Minute)
 				h.lookedUp = func(ctx context.Context) error {
 					<-ctx.Done()
-					h.silence("dynamodb")
+					h.hangService("dynamodb")
 					return nil
 				}
 				event := schedule
 				if asker == "a redelivery" {
 					event = h.event(h.receive(1))
 				}
-				_ = h.invokeInSilence(f, event)
+				_ = h.invokeNoLeaks(f, event)
 				if h.lookups.Load() != 1 {
 					h.t.Errorf("got %d lookups, want 1", h.lookups.Load())
 				}

@@ -47,7 +47,7 @@ func (s checkedStore) Check(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func TestAnHoursOutageMakesNoDeadLetter(t *testing.T) {
+func TestOneHourOutageDoesNotCauseDeadLetters(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	bank := func(fail func(context.Context, string) error) func(*harness, func() bool) {
@@ -102,7 +102,7 @@ func TestAnHoursOutageMakesNoDeadLetter(t *testing.T) {
 	}
 }
 
-func TestAWarmFunctionOutlastsAnHourWithoutTheStore(t *testing.T) {
+func TestWarmFunctionSurvivesOneHourStoreOutage(t *testing.T) {
 	t.Parallel()
 	fails, hangs := awstest.FailBefore("", 500, "InternalServerError"), awstest.Delay("", time.Hour, 0)
 	for _, f := range []awstest.Fault{fails, hangs} {
@@ -117,14 +117,14 @@ func TestAWarmFunctionOutlastsAnHourWithoutTheStore(t *testing.T) {
 	}
 }
 
-func TestARedeliveryLooksUpOnceMaxLatencyHasPassed(t *testing.T) {
+func TestRedeliveryTriggersLookupAfterMaxLatency(t *testing.T) {
 	t.Parallel()
 	for _, paid := range []bool{true, false} {
 		inBubble(t, "refunds", func(t *testing.T, h *harness) {
 			if paid {
-				h.after = once("a", errBank)
+				h.after = failOnce("a", errBank)
 			} else {
-				h.before = once("a", errBank)
+				h.before = failOnce("a", errBank)
 			}
 			h.allowReceives("100") // Close to maxReceiveCount, the retry delay would be longer.
 			began, resolved := time.Now(), 0
@@ -142,10 +142,10 @@ func TestARedeliveryLooksUpOnceMaxLatencyHasPassed(t *testing.T) {
 	}
 }
 
-func TestAnEarlyDuplicateDoesNoLookup(t *testing.T) {
+func TestEarlyDuplicateDoesNotTriggerLookup(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds", func(t *testing.T, h *harness) {
-		h.after = once("a", errBank)
+		h.after = failOnce("a", errBank)
 		for range 2 {
 			h.send("a")
 			h.deliver(mapping{}, h.process(), h.receive(1))
@@ -157,15 +157,15 @@ func TestAnEarlyDuplicateDoesNoLookup(t *testing.T) {
 	})
 }
 
-// die simulates a function that pays the given refunds and crashes before recording the outcomes. The messages are
+// payAndCrash simulates a function that pays the given refunds and crashes before recording the outcomes. The messages are
 // never redelivered.
-func (h *harness) die(records store.Store, ids ...string) {
+func (h *harness) payAndCrash(records store.Store, ids ...string) {
 	cfg := h.config()
 	cfg.Store = deadStore(func() store.Store { return records })
 	for _, id := range ids {
 		h.send(id)
 		batch := h.receive(1)
-		_ = h.invoke(onlambda.Exiting(func(error) {}, &h.stdout, cfg), h.event(batch)) // Storing the outcome fails.
+		_ = h.invoke(onlambda.SQSWithExit(func(error) {}, &h.stdout, cfg), h.event(batch)) // Storing the outcome fails.
 		must(h.client.DeleteMessage(h.t.Context(),
 			&awssqs.DeleteMessageInput{QueueUrl: &h.url, ReceiptHandle: batch[0].ReceiptHandle}))
 	}
@@ -197,10 +197,10 @@ func (s deadStore) CompareAndSwap(
 func TestAScheduledRunFindsRecordsWhoseMessageIsGone(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds", func(t *testing.T, h *harness) {
-		h.after = once("unknown", errBank)
+		h.after = failOnce("unknown", errBank)
 		h.send("unknown")
 		h.deliver(mapping{}, h.process(), h.receive(1))
-		h.die(h.config().Store, "dead")
+		h.payAndCrash(h.config().Store, "dead")
 		if err := h.invoke(onlambda.Reconcile(h.config()), `"any event"`); err != nil {
 			t.Fatal(err)
 		}
@@ -225,7 +225,7 @@ func TestShortScheduledRunsCoverALargeTable(t *testing.T) {
 			h.change = func(c *consumer.Config) {
 				c.Store, c.Reconciler.ScanRate, c.Reconciler.ScanInterval = records, 1, every
 			}
-			h.die(records, ids...)
+			h.payAndCrash(records, ids...)
 			for range 8 { // Each run reads 16 records.
 				if err := h.invoke(h.process(), schedule); err != nil {
 					t.Fatal(err)
@@ -259,7 +259,7 @@ func (h *harness) allowReceives(n string) {
 
 // The last refund in the group is returned to the queue twice before it first runs. Its higher receive count must not
 // be mistaken for a long outage.
-func TestAQueueWithManyReceivesRetriesSoonAfterAnOutage(t *testing.T) {
+func TestHighMaxReceiveCountAllowsPromptRetryAfterOutage(t *testing.T) {
 	t.Parallel()
 	down := dedupe.Unavailable(errBank)
 	for name, c := range map[string]struct {
@@ -296,7 +296,7 @@ func TestAQueueWithManyReceivesRetriesSoonAfterAnOutage(t *testing.T) {
 	}
 }
 
-func TestSpareReceivesShortenTheWaitForTheStore(t *testing.T) {
+func TestHighMaxReceiveCountShortensBackoffInStoreOutage(t *testing.T) {
 	t.Parallel()
 	for receives, most := range map[string]time.Duration{"100": 70 * time.Minute, "6": 3 * time.Hour} {
 		inBubble(t, "refunds", func(t *testing.T, h *harness) {
@@ -319,7 +319,7 @@ func TestSpareReceivesShortenTheWaitForTheStore(t *testing.T) {
 // The refund's message is deleted.
 func (h *harness) leaveUnknown(source string) {
 	h.change = func(c *consumer.Config) { c.Dedupe.ReconcileGroup = source }
-	h.die(h.config().Store, "a")
+	h.payAndCrash(h.config().Store, "a")
 	h.change = func(*consumer.Config) {}
 }
 
@@ -341,7 +341,7 @@ func TestAScheduledRunLooksUpOnlyItsOwnReconcileGroup(t *testing.T) {
 	})
 }
 
-func TestOnlyItsOwnRequestLetsAFunctionReconcileAnotherGroup(t *testing.T) {
+func TestOnlyMatchingRequestReconcilesRecordFromAnotherGroup(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "refunds", func(t *testing.T, h *harness) {
 		h.leaveUnknown("the other queue")

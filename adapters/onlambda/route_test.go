@@ -14,9 +14,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// addMails configures two routes: one for emails, followed by one for refunds. Only the refund route has a lookup
+// addMailRoute configures two routes: one for emails, followed by one for refunds. Only the refund route has a lookup
 // function.
-func (h *harness) addMails(workers int, send func(context.Context, refund) error) {
+func (h *harness) addMailRoute(workers int, send func(context.Context, refund) error) {
 	h.change = func(c *consumer.Config) {
 		c.Routes = []consumer.Route{
 			{Operation: "mail", Handler: consumer.Job(send), Recovery: dedupe.AtLeastOnce(), Workers: workers},
@@ -57,8 +57,8 @@ func TestARedeliveryCallsTheLookupOfItsOwnRoute(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "jobs", func(t *testing.T, h *harness) {
 		var mails mailer
-		h.addMails(0, mails.send)
-		h.after = once("order-17", errBank)
+		h.addMailRoute(0, mails.send)
+		h.after = failOnce("order-17", errBank)
 		h.sendOfType("refund", "order-17")
 		h.sendOfType("mail", "order-17", "order-17")
 		h.poll(mapping{cold: true})
@@ -72,8 +72,8 @@ func TestARedeliveryCallsTheLookupOfItsOwnRoute(t *testing.T) {
 func TestAScheduledRunCallsTheLookupOfEachRoute(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "jobs", func(t *testing.T, h *harness) {
-		h.addMails(0, new(mailer).send)
-		h.after = once("order-17", errBank)
+		h.addMailRoute(0, new(mailer).send)
+		h.after = failOnce("order-17", errBank)
 		h.sendOfType("refund", "order-17")
 		h.deliver(mapping{}, h.process(), h.receive(1))
 		<-time.After(10 * time.Minute)
@@ -87,11 +87,11 @@ func TestAScheduledRunCallsTheLookupOfEachRoute(t *testing.T) {
 	})
 }
 
-func TestARouteKeepsItsLimitInsideABatch(t *testing.T) {
+func TestRouteConcurrencyLimitAppliesWithinBatch(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "jobs", func(t *testing.T, h *harness) {
 		var mails mailer
-		h.addMails(2, mails.send)
+		h.addMailRoute(2, mails.send)
 		h.sendOfType("mail", numbered(9)...)
 		h.sendOfType("refund", "order-17")
 		began := time.Now()
@@ -111,11 +111,11 @@ func TestARouteKeepsItsLimitInsideABatch(t *testing.T) {
 }
 
 // Messages cannot be held between invocations, so emails that do not get to run in time return to the queue.
-func TestMessagesBeyondARoutesLimitComeBackAndAreNoDeadLetters(t *testing.T) {
+func TestMessagesOverRouteLimitAreRedeliveredNotDeadLettered(t *testing.T) {
 	t.Parallel()
 	inBubble(t, "jobs", func(t *testing.T, h *harness) {
 		var mails mailer
-		h.addMails(1, mails.send)
+		h.addMailRoute(1, mails.send)
 		h.sendOfType("mail", numbered(40)...)
 		h.poll(mapping{size: 40})
 		h.wantPaid(0)

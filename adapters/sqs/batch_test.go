@@ -16,16 +16,16 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A stand is an HTTP client that intercepts DeleteMessageBatch calls and returns canned responses. It simulates other
+// A deleteInterceptor is an HTTP client that intercepts DeleteMessageBatch calls and returns canned responses. It simulates other
 // SQS implementations, or a misbehaving AWS.
-type stand struct {
+type deleteInterceptor struct {
 	base    sqs.HTTPClient
 	status  int
 	respond func(entries []map[string]any) any
 	calls   int
 }
 
-func (s *stand) Do(r *http.Request) (*http.Response, error) {
+func (s *deleteInterceptor) Do(r *http.Request) (*http.Response, error) {
 	if !strings.HasSuffix(r.Header.Get("X-Amz-Target"), ".DeleteMessageBatch") || s.respond == nil {
 		return s.base.Do(r)
 	}
@@ -44,8 +44,8 @@ func (s *stand) Do(r *http.Request) (*http.Response, error) {
 	}, nil
 }
 
-// responded opens a source that uses the given HTTP client, then sends and receives one message.
-func (h *harness) responded(a *stand) (*adapter.Source, *queue.Message) {
+// receiveThrough opens a source that uses the given HTTP client, then sends and receives one message.
+func (h *harness) receiveThrough(a *deleteInterceptor) (*adapter.Source, *queue.Message) {
 	h.t.Helper()
 	a.base = h.server.Client()
 	h.client = sqs.New(h.client.Options(), func(o *sqs.Options) { o.HTTPClient = a })
@@ -68,8 +68,8 @@ func TestUnconfirmedDeleteIsSentAgain(t *testing.T) {
 		},
 	} {
 		inBubble(t, func(t *testing.T, h *harness) {
-			a := &stand{status: http.StatusOK}
-			s, m := h.responded(a)
+			a := &deleteInterceptor{status: http.StatusOK}
+			s, m := h.receiveThrough(a)
 			a.respond = func([]map[string]any) any {
 				if a.calls == 3 {
 					return object{"Successful": []any{object{"Id": "0"}}}
@@ -79,7 +79,7 @@ func TestUnconfirmedDeleteIsSentAgain(t *testing.T) {
 			if err := s.Ack(t.Context(), m); err != nil || a.calls != 3 {
 				t.Errorf("response %v: got %v after %d calls, want retries until confirmed", silent, err, a.calls)
 			}
-			s, m = h.responded(a)
+			s, m = h.receiveThrough(a)
 			a.respond = func([]map[string]any) any { return silent }
 			if err := s.Ack(t.Context(), m); err == nil {
 				t.Errorf("response %v was treated as a confirmation", silent)
@@ -94,8 +94,8 @@ func TestUnconfirmedDeleteIsSentAgain(t *testing.T) {
 // SQS reports throttling with SenderFault set, even though the error is transient.
 func TestThrottledEntryIsSentAgain(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		a := &stand{status: http.StatusOK}
-		s, m := h.responded(a)
+		a := &deleteInterceptor{status: http.StatusOK}
+		s, m := h.receiveThrough(a)
 		a.respond = func([]map[string]any) any {
 			if a.calls == 2 {
 				return object{"Successful": []any{object{"Id": "0"}}}
@@ -111,12 +111,12 @@ func TestThrottledEntryIsSentAgain(t *testing.T) {
 }
 
 // Anyone who finds a receipt handle in a log could use it to delete the message.
-func TestErrorsDoNotShowTheHandle(t *testing.T) {
+func TestErrorsDoNotLeakReceiptHandle(t *testing.T) {
 	for _, status := range []int{http.StatusOK, http.StatusBadRequest} {
 		inBubble(t, func(t *testing.T, h *harness) {
 			var handles []string
-			a := &stand{status: status}
-			s, m := h.responded(a)
+			a := &deleteInterceptor{status: status}
+			s, m := h.receiveThrough(a)
 			a.respond = func(es []map[string]any) any {
 				handles = append(handles, handle(es[0]))
 				message := fmt.Sprintf(
@@ -145,7 +145,7 @@ func TestErrorsDoNotShowTheHandle(t *testing.T) {
 func TestBatchesAreCounted(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
-		h.gathered(s, func() {
+		h.withBatchedAcks(s, func() {
 			h.sendMany(25)
 			msgs := h.take(s, 25)
 			h.server.ResetCalls()

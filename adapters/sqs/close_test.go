@@ -12,14 +12,14 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-func closed(t *testing.T, s *adapter.Source) {
+func closeSource(t *testing.T, s *adapter.Source) {
 	t.Helper()
 	if err := s.Close(t.Context()); err != nil {
 		t.Errorf("close: %v", err)
 	}
 }
 
-func TestCloseGivesBackWhatIsHeld(t *testing.T) {
+func TestCloseRequeuesHeldMessages(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{VisibilityTimeout: time.Hour})
 		h.sendMany(23)
@@ -31,7 +31,7 @@ func TestCloseGivesBackWhatIsHeld(t *testing.T) {
 			t.Fatal(err)
 		}
 		h.server.ResetCalls()
-		closed(t, s)
+		closeSource(t, s)
 		if got := h.server.CallCount("ChangeMessageVisibilityBatch"); got != 3 {
 			t.Errorf("got %d calls to requeue 21 messages, want 3", got)
 		}
@@ -40,7 +40,7 @@ func TestCloseGivesBackWhatIsHeld(t *testing.T) {
 				t.Errorf("message %s is hidden: %v; want all but the nacked one visible", m.ID, hidden)
 			}
 		}
-		closed(t, s)
+		closeSource(t, s)
 		for what, err := range map[string]error{
 			"ack": s.Ack(t.Context(), msgs[2]), "nack": s.Nack(t.Context(), msgs[2], 0),
 			"extend": s.Extend(t.Context(), msgs[2]),
@@ -52,7 +52,7 @@ func TestCloseGivesBackWhatIsHeld(t *testing.T) {
 	})
 }
 
-func TestCloseGivesBackWhatWasExtended(t *testing.T) {
+func TestCloseRequeuesExtendedMessage(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		h.send("body")
@@ -62,13 +62,13 @@ func TestCloseGivesBackWhatWasExtended(t *testing.T) {
 			t.Fatal(err)
 		}
 		elapse(20 * time.Second)
-		closed(t, s)
+		closeSource(t, s)
 		h.wantVisible(1)
 	})
 }
 
 // Once a message's visibility timeout has expired, another worker may hold it, so Close must not requeue it.
-func TestCloseLeavesWhatWasLost(t *testing.T) {
+func TestCloseIgnoresMessageHeldByAnotherWorker(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s, other := h.open(adapter.Config{}), h.open(adapter.Config{})
 		h.send("body")
@@ -76,7 +76,7 @@ func TestCloseLeavesWhatWasLost(t *testing.T) {
 		elapse(31 * time.Second)
 		h.take(other, 1)
 		h.server.ResetCalls()
-		closed(t, s)
+		closeSource(t, s)
 		if got := h.server.CallCount("ChangeMessageVisibilityBatch"); got != 0 {
 			t.Errorf("got %d calls, want none after the visibility timeout expired", got)
 		}
@@ -87,22 +87,22 @@ func TestCloseLeavesWhatWasLost(t *testing.T) {
 }
 
 // Close sends any acks that are still pending.
-func TestCloseFlushes(t *testing.T) {
+func TestCloseFlushesPendingAcks(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		s := h.open(adapter.Config{}).Gathering(time.Hour)
+		s := h.open(adapter.Config{}).WithBatchWindow(time.Hour)
 		h.sendMany(3)
 		msgs := h.take(s, 3)
 		h.server.Inject(awstest.Delay("DeleteMessageBatch", 5*time.Second, 0).Once())
 		var wait []func()
 		for _, m := range msgs {
-			wait = append(wait, during(func() {
+			wait = append(wait, runAsync(func() {
 				if err := s.Ack(t.Context(), m); err != nil {
 					t.Errorf("ack: %v", err)
 				}
 			}))
 			synctest.Wait()
 		}
-		closed(t, s)
+		closeSource(t, s)
 		h.wantLeft(0)
 		for _, w := range wait {
 			w()
@@ -111,26 +111,26 @@ func TestCloseFlushes(t *testing.T) {
 }
 
 // Close does not requeue a message that is being deleted, because another worker would run it again.
-func TestCloseGivesNothingBackThatIsBeingDeleted(t *testing.T) {
+func TestCloseDoesNotRequeueMessageBeingDeleted(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s, other := h.open(adapter.Config{}), h.open(adapter.Config{})
 		h.send("body")
 		m := h.take(s, 1)[0]
 		h.server.Inject(awstest.Delay("DeleteMessageBatch", 5*time.Second, 0).Once())
-		acked := during(func() {
+		acked := runAsync(func() {
 			if err := s.Ack(t.Context(), m); err != nil {
 				t.Errorf("ack: %v", err)
 			}
 		})
 		synctest.Wait()
 		got := 0
-		received := during(func() {
+		received := runAsync(func() {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			msgs, _ := other.Receive(ctx, 10)
 			got = len(msgs)
 		})
-		closed(t, s)
+		closeSource(t, s)
 		acked()
 		received()
 		if got != 0 {
@@ -155,9 +155,9 @@ func TestCloseWaitsForThePoll(t *testing.T) {
 			s := h.open(adapter.Config{WaitTime: c.wait})
 			h.send("body")
 			h.server.Inject(awstest.Delay("ReceiveMessage", 0, time.Second+c.latency).Once())
-			h.cancelled(s, 10)
+			h.receiveAndCancel(s, 10)
 			before := time.Now()
-			closed(t, s)
+			closeSource(t, s)
 			if got := time.Since(before); got != c.want {
 				t.Errorf("%+v: close took %v, want %v", c, got, c.want)
 			}
@@ -169,7 +169,7 @@ func TestCloseWaitsForThePoll(t *testing.T) {
 }
 
 // Even if the network hangs, Close returns by its context's deadline, and all goroutines eventually exit.
-func TestCloseIsBounded(t *testing.T) {
+func TestCloseRespectsContextDeadline(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		h.send("body")
@@ -186,13 +186,13 @@ func TestCloseIsBounded(t *testing.T) {
 	})
 }
 
-func TestFailureToGiveBackIsLogged(t *testing.T) {
+func TestRequeueFailureOnCloseIsLogged(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		h.send("secret body")
 		m := h.take(s, 1)[0]
 		h.server.Inject(awstest.FailBefore("ChangeMessageVisibilityBatch", http.StatusForbidden, "AccessDenied"))
-		closed(t, s)
+		closeSource(t, s)
 		if err := s.Ack(t.Context(), m); err == nil || !strings.Contains(err.Error(), "closed") {
 			t.Errorf("ack after close: got %v, want an error saying that the source is closed", err)
 		}
@@ -205,19 +205,19 @@ func TestFailureToGiveBackIsLogged(t *testing.T) {
 }
 
 // A source fetches the queue's settings before its first poll. Close must interrupt that call too.
-func TestCloseEndsAReceiveThatAsksForTheSettings(t *testing.T) {
+func TestCloseInterruptsReceiveFetchingQueueSettings(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		h.server.Inject(awstest.Delay("GetQueueAttributes", 20*time.Second, 0).Once())
 		began := time.Now()
-		wait := during(func() {
+		wait := runAsync(func() {
 			_, err := s.Receive(t.Context(), 10)
 			if err == nil || !strings.Contains(err.Error(), "closed") {
 				t.Errorf("got %v, want an error saying that the source is closed", err)
 			}
 		})
 		elapse(time.Second)
-		closed(t, s)
+		closeSource(t, s)
 		wait()
 		if d := time.Since(began); d > 2*time.Second {
 			t.Errorf("receive returned after %v, want it to return as soon as the source is closed", d)

@@ -25,7 +25,7 @@ func clientFor(o sqs.Options) *sqs.Client {
 	return sqs.New(o)
 }
 
-func TestBadSettingsAreRejectedWithWhatToDo(t *testing.T) {
+func TestInvalidConfigIsRejectedWithAdvice(t *testing.T) {
 	t.Parallel()
 	fake := aws.String("http://aws.invalid")
 	for name, c := range map[string]struct {
@@ -127,7 +127,7 @@ func TestBadSettingsAreRejectedWithWhatToDo(t *testing.T) {
 	}
 }
 
-func TestEachHTTPTimeoutThatWouldEndAPollIsNamed(t *testing.T) {
+func TestHTTPTimeoutsShorterThanPollAreReported(t *testing.T) {
 	t.Parallel()
 	const short = 5 * time.Second
 	sdk := awshttp.NewBuildableClient()
@@ -164,7 +164,7 @@ func TestEachHTTPTimeoutThatWouldEndAPollIsNamed(t *testing.T) {
 	}
 }
 
-func TestNoClientIsRejected(t *testing.T) {
+func TestNilClientIsRejected(t *testing.T) {
 	t.Parallel()
 	if _, err := adapter.New(nil, goodURL, adapter.Config{WaitTime: -1}); err == nil ||
 		!strings.Contains(err.Error(), "client is nil") || !strings.Contains(err.Error(), "WaitTime") {
@@ -172,7 +172,7 @@ func TestNoClientIsRejected(t *testing.T) {
 	}
 }
 
-func TestBoundsThemselvesAreTaken(t *testing.T) {
+func TestConfigBoundaryValuesAreAccepted(t *testing.T) {
 	t.Parallel()
 	client := clientFor(sqs.Options{Region: "eu-west-1", BaseEndpoint: aws.String("http://aws.invalid")})
 	for _, cfg := range []adapter.Config{
@@ -204,22 +204,22 @@ func TestBoundsThemselvesAreTaken(t *testing.T) {
 	}
 }
 
-// counting is an HTTP client that counts its requests.
-type counting struct {
+// countingClient is an HTTP client that counts its requests.
+type countingClient struct {
 	*http.Client
 
 	n int
 }
 
-func (c *counting) Do(r *http.Request) (*http.Response, error) {
+func (c *countingClient) Do(r *http.Request) (*http.Response, error) {
 	c.n++
 	return c.Client.Do(r)
 }
 
-func TestNewChangesNothingOfTheUsersClient(t *testing.T) {
+func TestNewDoesNotModifyClient(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()
-	doer := &counting{Client: server.Client()}
+	doer := &countingClient{Client: server.Client()}
 	client := clientFor(sqs.Options{
 		Region: "eu-west-1", BaseEndpoint: aws.String("http://aws.invalid"), HTTPClient: doer, RetryMaxAttempts: 7,
 	})
@@ -237,7 +237,7 @@ func TestNewChangesNothingOfTheUsersClient(t *testing.T) {
 	}
 }
 
-func TestQueueOfAnotherRegionIsRejectedInEachSpelling(t *testing.T) {
+func TestRegionMismatchIsRejectedForEveryURLFormat(t *testing.T) {
 	t.Parallel()
 	client := sqs.New(sqs.Options{Region: "us-west-2"})
 	for host, region := range map[string]string{

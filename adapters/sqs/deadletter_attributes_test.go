@@ -27,8 +27,8 @@ func value(kind, v string) types.MessageAttributeValue {
 	return types.MessageAttributeValue{DataType: &kind, StringValue: &v}
 }
 
-// told formats attributes as sorted lines, for comparisons and failure messages.
-func told(attrs values) string {
+// dump formats attributes as sorted lines, for comparisons and failure messages.
+func dump(attrs values) string {
 	var all []string
 	for name, a := range attrs {
 		all = append(all, fmt.Sprintf("%s %s %q%q",
@@ -37,9 +37,9 @@ func told(attrs values) string {
 	return strings.Join(sorted(all), "\n")
 }
 
-// ten returns ten attributes. The one named by least is meant to be chosen for packing, as the smallest attribute that
+// tenAttrs returns ten attributes. The one named by least is meant to be chosen for packing, as the smallest attribute that
 // does not identify the operation.
-func ten(least string, v types.MessageAttributeValue) values {
+func tenAttrs(least string, v types.MessageAttributeValue) values {
 	all := values{least: v, "Idempotency-Key": value("String", "k"), "Tenant": value("String", "t")}
 	for i := len(all); i < 10; i++ {
 		all[fmt.Sprint("A-longer-name-", i)] = value("String", strings.Repeat("v", 30))
@@ -78,7 +78,7 @@ func (h *harness) fetch(queue string) types.Message {
 
 // If a message already has the maximum of ten attributes, its dead letter packs one of them to make room and leaves the
 // key unchanged. The packed attribute is restored after a redrive.
-func TestDeadLetterOfTenAttributes(t *testing.T) {
+func TestDeadLetterPacksAndRestoresTenthAttribute(t *testing.T) {
 	for name, least := range map[string]types.MessageAttributeValue{
 		"text":   value("String", "<\"é\t&>"),
 		"number": value("Number.eur", "4.20"),
@@ -87,7 +87,7 @@ func TestDeadLetterOfTenAttributes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
 				s := h.open(adapter.Config{})
-				sent := ten("X", least)
+				sent := tenAttrs("X", least)
 				h.put(h.queue, "body", sent)
 				m := h.take(s, 1)[0]
 				if err := s.DeadLetter(t.Context(), m, exhausted()); err != nil {
@@ -98,7 +98,7 @@ func TestDeadLetterOfTenAttributes(t *testing.T) {
 				_, there := dead.MessageAttributes["X"]
 				if there || len(dead.MessageAttributes) != 10 || *dead.Body != "body" {
 					t.Errorf("got %q with\n%s\nwant the original body and ten attributes, with X packed",
-						*dead.Body, told(dead.MessageAttributes))
+						*dead.Body, dump(dead.MessageAttributes))
 				}
 				var packed map[string]any
 				err := json.Unmarshal([]byte(*dead.MessageAttributes[deadletter.AttributePacked].StringValue), &packed)
@@ -110,8 +110,8 @@ func TestDeadLetterOfTenAttributes(t *testing.T) {
 						t.Errorf("got %s %v, want %q", name, packed[name], want)
 					}
 				}
-				if got, err := adapter.Restore(dead.MessageAttributes); err != nil || told(got) != told(sent) {
-					t.Errorf("got %v and\n%s\nwant\n%s", err, told(got), told(sent))
+				if got, err := adapter.Restore(dead.MessageAttributes); err != nil || dump(got) != dump(sent) {
+					t.Errorf("got %v and\n%s\nwant\n%s", err, dump(got), dump(sent))
 				}
 
 				// A redrive from the AWS console moves the message unchanged.
@@ -128,8 +128,8 @@ func TestDeadLetterOfTenAttributes(t *testing.T) {
 				}
 				dead = h.fetch(h.dead)
 				got, err := adapter.Restore(dead.MessageAttributes)
-				if err != nil || told(got) != told(sent) || len(dead.MessageAttributes) != 10 {
-					t.Errorf("second time: got %v and\n%s\nwant\n%s", err, told(got), told(sent))
+				if err != nil || dump(got) != dump(sent) || len(dead.MessageAttributes) != 10 {
+					t.Errorf("second time: got %v and\n%s\nwant\n%s", err, dump(got), dump(sent))
 				}
 			})
 		})
@@ -137,7 +137,7 @@ func TestDeadLetterOfTenAttributes(t *testing.T) {
 }
 
 // The key is not packed even if it is the smallest attribute, because other programs may need to read it.
-func TestTheKeyIsTakenInLast(t *testing.T) {
+func TestKeyAttributeIsNotPacked(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s, sent := h.open(adapter.Config{}), values{"Idempotency-Key": value("String", "k")}
 		for i := range 9 {
@@ -149,26 +149,26 @@ func TestTheKeyIsTakenInLast(t *testing.T) {
 		}
 		got := h.fetch(h.dead).MessageAttributes
 		if _, there := got["Idempotency-Key"]; !there || len(got) != 10 {
-			t.Errorf("got\n%s\nwant an attribute other than the key to be packed", told(got))
+			t.Errorf("got\n%s\nwant an attribute other than the key to be packed", dump(got))
 		}
 	})
 }
 
-func TestRestoreOfWhatWasNoDeadLetter(t *testing.T) {
+func TestRestoreLeavesOrdinaryAttributesUnchanged(t *testing.T) {
 	t.Parallel()
-	for _, attrs := range []values{nil, {"Name": value("Number", "1")}, ten("X", value("Binary", "\xff"))} {
+	for _, attrs := range []values{nil, {"Name": value("Number", "1")}, tenAttrs("X", value("Binary", "\xff"))} {
 		before := maps.Clone(attrs)
-		if got, err := adapter.Restore(attrs); err != nil || told(got) != told(before) {
+		if got, err := adapter.Restore(attrs); err != nil || dump(got) != dump(before) {
 			t.Errorf("got %v, %v, want %v", got, err, before)
 		}
-		if told(attrs) != told(before) {
+		if dump(attrs) != dump(before) {
 			t.Errorf("the argument was changed from %v to %v", before, attrs)
 		}
 	}
 }
 
 // A malformed or contradictory packed attribute causes the message to be rejected, and is preserved in the dead letter.
-func TestDeadLetterThatCannotBeRead(t *testing.T) {
+func TestMalformedPackedAttributeIsRejected(t *testing.T) {
 	t.Parallel()
 	x := func(v string) string { return `{"Attributes":{"X":` + v + `}}` }
 	for packed, want := range map[string]string{
@@ -218,7 +218,7 @@ func TestDeadLetterThatCannotBeRead(t *testing.T) {
 }
 
 // A redriven message keeps its original age, even though SQS gives it a new timestamp.
-func TestSentTimeSurvivesADeadLetter(t *testing.T) {
+func TestSendTimeSurvivesDeadLettering(t *testing.T) {
 	for name, attributes := range map[string]int{"in an attribute": 0, "packed": 9, "packed with extra": 10} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
@@ -242,7 +242,7 @@ func TestSentTimeSurvivesADeadLetter(t *testing.T) {
 }
 
 // The send time in an attribute is trusted only if it is earlier than the SQS timestamp.
-func TestForgedSentTimeDoesNotHelp(t *testing.T) {
+func TestForgedSendTimeCannotMakeMessageNewer(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		now := time.Now()
@@ -264,10 +264,10 @@ func TestForgedSentTimeDoesNotHelp(t *testing.T) {
 }
 
 // The native SQS redrive, which the AWS console uses, is enough to restore the attributes.
-func TestRedriveBringsTenAttributesBack(t *testing.T) {
+func TestNativeRedriveRestoresAllTenAttributes(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
-		sent := ten("X", value("Binary", "\xff"))
+		sent := tenAttrs("X", value("Binary", "\xff"))
 		h.put(h.queue, "body", sent)
 		m := h.take(s, 1)[0]
 		first := m.SentAt
@@ -287,9 +287,9 @@ func TestRedriveBringsTenAttributesBack(t *testing.T) {
 				got[a.Name] = value(aws.ToString(sent[a.Name].DataType), string(a.Value))
 			}
 		}
-		if told(got) != told(sent) || !m.SentAt.Equal(first) || m.DecodeErr != nil {
+		if dump(got) != dump(sent) || !m.SentAt.Equal(first) || m.DecodeErr != nil {
 			t.Errorf("got SentAt %v, decode error %v,\n%s\nwant %v and\n%s",
-				m.SentAt, m.DecodeErr, told(got), first, told(sent))
+				m.SentAt, m.DecodeErr, dump(got), first, dump(sent))
 		}
 	})
 }
@@ -339,12 +339,12 @@ func TestUnreadableTimeIsNotReplaced(t *testing.T) {
 							t.Fatal(err)
 						}
 						attrs = h.fetch(h.dead).MessageAttributes
-						got := told(values{deadletter.AttributeSentAt: attrs[deadletter.AttributeSentAt]})
-						if got != told(values{deadletter.AttributeSentAt: stamp}) {
+						got := dump(values{deadletter.AttributeSentAt: attrs[deadletter.AttributeSentAt]})
+						if got != dump(values{deadletter.AttributeSentAt: stamp}) {
 							t.Errorf("got %s, want it unchanged", got)
 						}
 						if _, stale := attrs[deadletter.AttributeDetail]; stale {
-							t.Errorf("got\n%s\nwant the previous detail removed", told(attrs))
+							t.Errorf("got\n%s\nwant the previous detail removed", dump(attrs))
 						}
 					}
 				})
@@ -355,18 +355,18 @@ func TestUnreadableTimeIsNotReplaced(t *testing.T) {
 
 // If a dead letter is edited so that its packed attribute becomes invalid, the next dead letter preserves that
 // attribute.
-func TestUnreadableFoldIsNotOverwritten(t *testing.T) {
+func TestInvalidPackedAttributeIsNotOverwritten(t *testing.T) {
 	for _, removed := range []int{1, 4} {
 		t.Run(fmt.Sprint(10-removed, " attributes kept"), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
 				s := h.open(adapter.Config{})
-				h.put(h.queue, "body", ten("X", value("String", "1")))
+				h.put(h.queue, "body", tenAttrs("X", value("String", "1")))
 				m := h.take(s, 1)[0]
 				if err := s.DeadLetter(t.Context(), m, exhausted()); err != nil {
 					t.Fatal(err)
 				}
 				edited := h.fetch(h.dead).MessageAttributes
-				packed := told(values{deadletter.AttributePacked: edited[deadletter.AttributePacked]})
+				packed := dump(values{deadletter.AttributePacked: edited[deadletter.AttributePacked]})
 				edited["X"] = value("String", "2") // conflicts with the packed value
 				for i := range removed {
 					delete(edited, fmt.Sprint("A-longer-name-", 9-i))
@@ -379,8 +379,8 @@ func TestUnreadableFoldIsNotOverwritten(t *testing.T) {
 				err := s.DeadLetter(t.Context(), m, exhausted())
 				if removed == 1 {
 					h.wantStubs(err, m.Body)
-					if got := told(h.joinStubs("work-dead").MessageAttributes); got != told(edited) {
-						t.Errorf("got %s, want %s", got, told(edited))
+					if got := dump(h.joinStubs("work-dead").MessageAttributes); got != dump(edited) {
+						t.Errorf("got %s, want %s", got, dump(edited))
 					}
 					return
 				}
@@ -388,7 +388,7 @@ func TestUnreadableFoldIsNotOverwritten(t *testing.T) {
 					t.Fatal(err)
 				}
 				dead := h.fetch(h.dead)
-				got := told(values{deadletter.AttributePacked: dead.MessageAttributes[deadletter.AttributePacked]})
+				got := dump(values{deadletter.AttributePacked: dead.MessageAttributes[deadletter.AttributePacked]})
 				if got != packed {
 					t.Errorf("got %s\nwant %s", got, packed)
 				}
@@ -402,7 +402,7 @@ func TestUnreadableFoldIsNotOverwritten(t *testing.T) {
 }
 
 // Dead-lettering preserves a malformed send time, along with any packed attribute of the producer.
-func TestAnUnreadableTimeKeepsTheFold(t *testing.T) {
+func TestPackedAttributeSurvivesMalformedSendTime(t *testing.T) {
 	const readable = `"Attributes":{"X":{"Type":"String","Value":"v"}}`
 	for name, attrs := range map[string]values{
 		"malformed separate time": {
@@ -432,12 +432,12 @@ func TestAnUnreadableTimeKeepsTheFold(t *testing.T) {
 					// In this case the packed attribute is valid, so X is unpacked from it.
 					if name == deadletter.AttributePacked && len(attrs) > 1 {
 						if x := got["X"]; aws.ToString(x.StringValue) != "v" {
-							t.Errorf("got\n%s\nwant X restored", told(got))
+							t.Errorf("got\n%s\nwant X restored", dump(got))
 						}
 						continue
 					}
-					if told(values{name: got[name]}) != told(values{name: want}) {
-						t.Errorf("got\n%s\nwant %s unchanged", told(got), name)
+					if dump(values{name: got[name]}) != dump(values{name: want}) {
+						t.Errorf("got\n%s\nwant %s unchanged", dump(got), name)
 					}
 				}
 				if _, err := adapter.Restore(got); err == nil {
@@ -449,7 +449,7 @@ func TestAnUnreadableTimeKeepsTheFold(t *testing.T) {
 }
 
 // If a message has both a packed and a separate send time, the earlier one is used.
-func TestTheFoldHidesNoTime(t *testing.T) {
+func TestEarlierOfPackedAndSeparateSendTimesWins(t *testing.T) {
 	const early, late = "1999-12-01T00:00:00Z", "1999-12-31T00:00:00Z"
 	for packed, beside := range map[string]string{
 		`{"Claimonce-Reason":"x"}`:           early,

@@ -49,7 +49,7 @@ func (h *harness) wantStubs(err error, body []byte) {
 	h.wantLeft(0)
 }
 
-func TestNoMessageHoldsItsGroup(t *testing.T) {
+func TestUncopyableMessageDoesNotBlockFIFOGroup(t *testing.T) {
 	forged := func(name, kind, v string) values {
 		text := fmt.Sprintf(`{"Attributes":{%q:{"Type":%q,"Value":"%s"}}}`, name, kind, v)
 		return values{deadletter.AttributePacked: value("String", text), "Logo": value("Binary.png", "\x00\xff")}
@@ -59,7 +59,7 @@ func TestNoMessageHoldsItsGroup(t *testing.T) {
 		attrs values
 	}{
 		"1 MiB":             {strings.Repeat("鍵", 1<<20/3), nil},
-		"no free attribute": {"body", ten(deadletter.AttributePacked, value("String", "{"))},
+		"no free attribute": {"body", tenAttrs(deadletter.AttributePacked, value("String", "{"))},
 		"forged name":       {"body", forged("AWS.x", "String", "v")},
 		"forged type":       {"body", forged("X", "Other", "v")},
 		"forged number":     {"body", forged("X", "Number", "v")},
@@ -83,9 +83,9 @@ func TestNoMessageHoldsItsGroup(t *testing.T) {
 					t.Errorf("got %.20q, want the group's next message", got)
 				}
 				got := h.joinStubs("work-dead.fifo")
-				if *got.MessageBody != c.body || told(got.MessageAttributes) != told(c.attrs) {
+				if *got.MessageBody != c.body || dump(got.MessageAttributes) != dump(c.attrs) {
 					t.Errorf("got %d bytes with %s, want the original body and attributes",
-						len(*got.MessageBody), told(got.MessageAttributes))
+						len(*got.MessageBody), dump(got.MessageAttributes))
 				}
 			})
 		})
@@ -119,14 +119,14 @@ func TestMessageStaysUntilAllStubsAreSent(t *testing.T) {
 	})
 }
 
-func TestOwnAttributesIgnoreCase(t *testing.T) {
+func TestReservedAttributeNamesAreCaseInsensitive(t *testing.T) {
 	for name, v := range map[string]string{
 		"claimonce-sent": "1999-12-01T00:00:00Z", "CLAIMONCE-DEAD-LETTER": `{"Claimonce-Sent":"1999-12-01T00:00:00Z"}`,
 	} {
 		attrs := values{name: value("String", v), deadletter.AttributeSentAt: value("String", "2030-01-01T00:00:00Z")}
 		sent, _ := adapter.FirstSent(attrs)
 		if rest, err := adapter.Restore(attrs); err != nil || len(rest) != 0 || sent.Year() != 1999 {
-			t.Errorf("%s: got %s at %v, %v, want no attributes, in 1999", name, told(rest), sent, err)
+			t.Errorf("%s: got %s at %v, %v, want no attributes, in 1999", name, dump(rest), sent, err)
 		}
 	}
 }
@@ -145,7 +145,7 @@ func TestTinyDeadLetterQueueIsNotFlooded(t *testing.T) {
 	})
 }
 
-func TestLargestMessageOfTheTerraformQueueIsCopiedWhole(t *testing.T) {
+func TestTerraformQueueDeadLettersLargestMessageIntact(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.queue = iamtest.CreateQueuesLikeTerraform(t, h.client, "pay")
 		body := strings.Repeat("x", 1<<20-8<<10+1)

@@ -67,7 +67,7 @@ const S3 Envelope = 3
 // they are not affected. keyAttributes lists the attributes from which the consumer reads idempotency keys.
 func (e Envelope) unwrap(m *queue.Message, body string, keyAttributes []string) {
 	if e == 0 {
-		m.EnvelopeField, m.Hint = describeClosedEnvelope(body)
+		m.EnvelopeField, m.Hint = detectEnvelope(body)
 		return
 	}
 	if !isRaw(m, keyAttributes) && snsKindOf(body) == kindNotification {
@@ -76,13 +76,13 @@ func (e Envelope) unwrap(m *queue.Message, body string, keyAttributes []string) 
 			return
 		}
 		if e == SNS {
-			m.EnvelopeField, m.Hint = describeClosedEvent(body)
+			m.EnvelopeField, m.Hint = detectEventEnvelope(body)
 			return
 		}
 	}
 	switch {
 	case hasAnyAttribute(m, keyAttributes):
-		if field, _ := describeClosedEnvelope(body); field != "" {
+		if field, _ := detectEnvelope(body); field != "" {
 			m.EnvelopeField = field
 			m.Hint = hintRaw
 		}
@@ -115,7 +115,7 @@ func hasAnyAttribute(m *queue.Message, names []string) bool {
 
 // missingEnvelopeError returns the error for a message that has neither a key attribute nor the expected envelope.
 func (e Envelope) missingEnvelopeError(body string, keyAttributes []string) error {
-	if _, hint := describeClosedEnvelope(body); hint != "" && hint != hintSNSNotification {
+	if _, hint := detectEnvelope(body); hint != "" && hint != hintSNSNotification {
 		return fmt.Errorf("%w: %s", dedupe.ErrMissingKey, hint)
 	}
 	names := map[Envelope]string{SNS: "an SNS notification", EventBridge: "an EventBridge event", S3: "an S3 event"}
@@ -133,21 +133,21 @@ func rawMessageError(whyRaw string, keyAttributes []string) error {
 	return fmt.Errorf("%w: the message is raw, because %s; %s", dedupe.ErrMissingKey, whyRaw, advice)
 }
 
-// describeClosedEnvelope detects an envelope in a body that the source will not unwrap. field is the JSON field that
+// detectEnvelope detects an envelope in a body that the source will not unwrap. field is the JSON field that
 // holds the payload, if any, so that the consumer can reject the message if the handler's input type lacks that field.
 // hint is advice to include in an error about a missing key or payload.
-func describeClosedEnvelope(body string) (field, hint string) {
+func detectEnvelope(body string) (field, hint string) {
 	switch snsKindOf(body) {
 	case kindSubscription:
 		return "Message", hintSNSSubscription
 	case kindNotification:
 		return "Message", hintSNSNotification
 	}
-	return describeClosedEvent(body)
+	return detectEventEnvelope(body)
 }
 
-// describeClosedEvent is like describeClosedEnvelope, but detects only EventBridge and S3 events.
-func describeClosedEvent(body string) (field, hint string) {
+// detectEventEnvelope is like describeClosedEnvelope, but detects only EventBridge and S3 events.
+func detectEventEnvelope(body string) (field, hint string) {
 	switch {
 	case isEventBridgeEvent(body):
 		return "detail", hintEventBridge

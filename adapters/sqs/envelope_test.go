@@ -24,8 +24,8 @@ func snsNotification(members string) string {
 		`,"SignatureVersion":"1","Signature":"EXAMPLE","UnsubscribeURL":"https://sns.invalid/"}`
 }
 
-// takeOf sends a message with the given body and attributes, then receives it.
-func (h *harness) takeOf(s *adapter.Source, body string, attributes ...queue.Attribute) *queue.Message {
+// roundTrip sends a message with the given body and attributes, then receives it.
+func (h *harness) roundTrip(s *adapter.Source, body string, attributes ...queue.Attribute) *queue.Message {
 	h.t.Helper()
 	send(h.t, h.client, h.queue, queue.Message{Body: []byte(body), Attributes: attributes})
 	return h.take(s, 1)[0]
@@ -35,7 +35,7 @@ func text(name, value string) queue.Attribute {
 	return queue.Attribute{Name: name, Value: []byte(value)}
 }
 
-func TestNotificationIsOpened(t *testing.T) {
+func TestNotificationIsUnwrapped(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{Envelope: adapter.SNS})
 		elapse(time.Hour)
@@ -45,7 +45,7 @@ func TestNotificationIsOpened(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m := h.takeOf(s,
+		m := h.roundTrip(s,
 			" \n"+snsNotification(`"Subject":"s","Message":`+string(quoted)+
 				`,"Timestamp":"`+sent.Format("2006-01-02T15:04:05.000Z")+`",
 			"MessageAttributes":{"Idempotency-Key":{"Type":"String","Value":"k"},
@@ -69,7 +69,7 @@ func TestNotificationIsOpened(t *testing.T) {
 	})
 }
 
-func TestTheEarlierTimeOfANotificationCounts(t *testing.T) {
+func TestNotificationUsesEarlierTimestamp(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{Envelope: adapter.SNS})
 		now := time.Now().UTC()
@@ -77,7 +77,7 @@ func TestTheEarlierTimeOfANotificationCounts(t *testing.T) {
 			`"Message":"{}"`,
 			`"Message":"{}","Timestamp":"` + now.Add(time.Hour).Format(time.RFC3339) + `"`,
 		} {
-			if m := h.takeOf(s, snsNotification(members)); !m.SentAt.Equal(now) || m.DecodeErr != nil {
+			if m := h.roundTrip(s, snsNotification(members)); !m.SentAt.Equal(now) || m.DecodeErr != nil {
 				t.Errorf("%s: got %v, error %v, want the SQS timestamp %v", members, m.SentAt, m.DecodeErr, now)
 			}
 		}
@@ -85,7 +85,7 @@ func TestTheEarlierTimeOfANotificationCounts(t *testing.T) {
 }
 
 // A queue can contain both raw messages and notifications, because raw delivery can be enabled at any time.
-func TestWhatIsNoNotificationIsTakenAsItIs(t *testing.T) {
+func TestNonNotificationBodyIsLeftUnchanged(t *testing.T) {
 	for _, body := range []string{
 		`{"amount":1}`, ``, ` `, `TopicArn`, `"TopicArn"`, `{"TopicArn"`,
 		`[{` + topic + `,"Message":"{}"}]`, `not JSON, but "TopicArn"`,
@@ -103,7 +103,7 @@ func TestWhatIsNoNotificationIsTakenAsItIs(t *testing.T) {
 		}
 		for _, envelope := range []adapter.Envelope{0, adapter.SNS} {
 			inBubble(t, func(t *testing.T, h *harness) {
-				m := h.takeOf(h.open(adapter.Config{Envelope: envelope}), body, text("Idempotency-Key", "k"))
+				m := h.roundTrip(h.open(adapter.Config{Envelope: envelope}), body, text("Idempotency-Key", "k"))
 				if string(m.Body) != body || len(m.Attributes) != 1 || m.DecodeErr != nil || m.Hint != "" {
 					t.Errorf("%s: got %+v, want the message unchanged", body, m)
 				}
@@ -113,7 +113,7 @@ func TestWhatIsNoNotificationIsTakenAsItIs(t *testing.T) {
 }
 
 // An ambiguous or malformed notification is rejected, because guessing its meaning could run the wrong operation.
-func TestNotificationThatCannotBeOpened(t *testing.T) {
+func TestMalformedNotificationIsRejected(t *testing.T) {
 	attributes := func(text string) string { return snsNotification(`"Message":"{}","MessageAttributes":` + text) }
 	for body, want := range map[string]string{
 		snsNotification(`"Subject":"s"`):                                      "0 fields named Message",
@@ -149,7 +149,7 @@ func TestNotificationThatCannotBeOpened(t *testing.T) {
 		attributes(`{"a":{"Type":"String","Value":"b"},"a":{"Type":"String","Value":"b"}}`): "name appears twice",
 	} {
 		inBubble(t, func(t *testing.T, h *harness) {
-			m := h.takeOf(h.open(adapter.Config{Envelope: adapter.SNS}), body)
+			m := h.roundTrip(h.open(adapter.Config{Envelope: adapter.SNS}), body)
 			if m.DecodeErr == nil || !strings.Contains(m.DecodeErr.Error(), want) ||
 				!strings.Contains(m.DecodeErr.Error(), "SNS envelope") {
 				t.Errorf("%s: got decode error %v, want %q", body, m.DecodeErr, want)
@@ -162,9 +162,9 @@ func TestNotificationThatCannotBeOpened(t *testing.T) {
 }
 
 // U+FFFD is a valid character and must not be mistaken for a decoding error.
-func TestNotificationWithAReplacementCharacter(t *testing.T) {
+func TestNotificationMayContainReplacementCharacter(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		m := h.takeOf(h.open(adapter.Config{Envelope: adapter.SNS}),
+		m := h.roundTrip(h.open(adapter.Config{Envelope: adapter.SNS}),
 			snsNotification(`"Message":"\uFFFD \ufffd `+"\ufffd"+` \\\ufffd \\ufffd \ud83d\ude00"`))
 		if want := "\ufffd \ufffd \ufffd \\\ufffd \\ufffd \U0001f600"; m.DecodeErr != nil || string(m.Body) != want {
 			t.Errorf("got %q, %v, want %q", m.Body, m.DecodeErr, want)
@@ -173,7 +173,7 @@ func TestNotificationWithAReplacementCharacter(t *testing.T) {
 }
 
 // Only the outer envelope is unwrapped, because there is no way to tell whether the inner one is the intended payload.
-func TestNotificationInANotification(t *testing.T) {
+func TestNestedNotificationIsUnwrappedOnce(t *testing.T) {
 	t.Parallel()
 	inner := snsNotification(`"Message":"{}"`)
 	quoted, err := json.Marshal(inner)
@@ -188,11 +188,11 @@ func TestNotificationInANotification(t *testing.T) {
 }
 
 // Attributes in the envelope and on the SQS message have equal precedence, so conflicting values are an error.
-func TestAttributeInsideAndOutside(t *testing.T) {
+func TestEnvelopeAndMessageAttributesMustAgree(t *testing.T) {
 	for outside, want := range map[string]string{"acme": "acme", "other": ""} {
 		inBubble(t, func(t *testing.T, h *harness) {
 			body := snsNotification(`"Message":"{}","MessageAttributes":{"tenant":{"Type":"String","Value":"acme"}}`)
-			m := h.takeOf(h.open(adapter.Config{Envelope: adapter.SNS}), body, text("Tenant", outside))
+			m := h.roundTrip(h.open(adapter.Config{Envelope: adapter.SNS}), body, text("Tenant", outside))
 			got, _, err := m.Attribute("Tenant")
 			if got != want || (err == nil) != (want != "") {
 				t.Errorf("outside %q: got %q, %v, want %q", outside, got, err, want)
@@ -201,7 +201,7 @@ func TestAttributeInsideAndOutside(t *testing.T) {
 	}
 }
 
-func TestHintOfAnUnopenedNotification(t *testing.T) {
+func TestUnexpectedNotificationGetsConfigurationHint(t *testing.T) {
 	subscription := strings.Replace(snsNotification(`"Message":"You have chosen to subscribe","Token":"t"`),
 		"Notification", "SubscriptionConfirmation", 1)
 	for _, c := range []struct {
@@ -213,7 +213,7 @@ func TestHintOfAnUnopenedNotification(t *testing.T) {
 		{subscription, 0, "confirm a subscription"},
 	} {
 		inBubble(t, func(t *testing.T, h *harness) {
-			m := h.takeOf(h.open(adapter.Config{Envelope: c.envelope}), c.body)
+			m := h.roundTrip(h.open(adapter.Config{Envelope: c.envelope}), c.body)
 			if !strings.Contains(m.Hint, c.want) || m.DecodeErr != nil || string(m.Body) != c.body {
 				t.Errorf("%s: got hint %q, error %v, body %q, want %q", c.body, m.Hint, m.DecodeErr, m.Body, c.want)
 			}
@@ -221,7 +221,7 @@ func TestHintOfAnUnopenedNotification(t *testing.T) {
 	}
 }
 
-func TestMessageInAnotherEnvelopeIsRejectedWithAdvice(t *testing.T) {
+func TestWrongEnvelopeTypeIsRejectedWithAdvice(t *testing.T) {
 	t.Parallel()
 	subscription := strings.Replace(snsNotification(`"Message":"m"`), "Notification", "SubscriptionConfirmation", 1)
 	for body, want := range map[string]string{
@@ -234,11 +234,11 @@ func TestMessageInAnotherEnvelopeIsRejectedWithAdvice(t *testing.T) {
 	}
 }
 
-func TestDeadLetterOfANotificationIsTheNotification(t *testing.T) {
+func TestDeadLetterKeepsSNSEnvelope(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{Envelope: adapter.SNS})
 		body := snsNotification(`"Message":"{}","MessageAttributes":{"Idempotency-Key":{"Type":"String","Value":"k"}}`)
-		if err := s.DeadLetter(t.Context(), h.takeOf(s, body), exhausted()); err != nil {
+		if err := s.DeadLetter(t.Context(), h.roundTrip(s, body), exhausted()); err != nil {
 			t.Fatal(err)
 		}
 		dead := h.onlyDead()
@@ -263,7 +263,7 @@ func TestDeadLetterOfANotificationIsTheNotification(t *testing.T) {
 	})
 }
 
-func TestDetailThatIsAnObjectInAStringIsOpened(t *testing.T) {
+func TestStringEncodedEventDetailIsDecoded(t *testing.T) {
 	for detail, want := range map[string]string{
 		`"{}"`:                `{}`,
 		`"{\"dryRun\":true}"`: `{"dryRun":true}`,
@@ -273,7 +273,7 @@ func TestDetailThatIsAnObjectInAStringIsOpened(t *testing.T) {
 	} {
 		inBubble(t, func(t *testing.T, h *harness) {
 			event := `{"id":"77aa-01","source":"aws.scheduler","detail-type":"Scheduled Event","detail":` + detail + `}`
-			m := h.takeOf(h.open(adapter.Config{Envelope: adapter.EventBridge}), event)
+			m := h.roundTrip(h.open(adapter.Config{Envelope: adapter.EventBridge}), event)
 			if string(m.Body) != want || m.DecodeErr != nil {
 				t.Errorf("%s: got body %s and decode error %v, want %s", detail, m.Body, m.DecodeErr, want)
 			}
@@ -281,7 +281,7 @@ func TestDetailThatIsAnObjectInAStringIsOpened(t *testing.T) {
 	}
 }
 
-func TestMessageNamesTheClockOfItsEnvelope(t *testing.T) {
+func TestSentAtSourceIdentifiesEnvelope(t *testing.T) {
 	const old = `"1999-03-01T08:00:00Z"` // Fake time starts in the year 2000.
 	const event = `{"id":"e1","source":"shop","detail-type":"Paid","detail":{},"time":`
 	const upload = `{"Records":[{"eventName":"ObjectCreated:Put","eventTime":` + old +
@@ -297,7 +297,7 @@ func TestMessageNamesTheClockOfItsEnvelope(t *testing.T) {
 		{0, `{}`, ""},
 	} {
 		inBubble(t, func(t *testing.T, h *harness) {
-			m := h.takeOf(h.open(adapter.Config{Envelope: c.envelope}), c.body)
+			m := h.roundTrip(h.open(adapter.Config{Envelope: c.envelope}), c.body)
 			if !strings.Contains(m.SentAtSource, c.clock) || (m.SentAtSource == "") != (c.clock == "") {
 				t.Errorf("%s: got SentAtSource %q, want it to contain %q", c.body, m.SentAtSource, c.clock)
 			}
@@ -325,8 +325,8 @@ func TestDifferentS3EventsHaveDifferentKeys(t *testing.T) {
 	}
 }
 
-// crowded returns a notification with n attributes. About 32,000 fit in the largest SQS message.
-func crowded(n int) string {
+// largeNotification returns a notification with n attributes. About 32,000 fit in the largest SQS message.
+func largeNotification(n int) string {
 	var b strings.Builder
 	for i := range n {
 		if i > 0 {
@@ -337,10 +337,10 @@ func crowded(n int) string {
 	return `{` + topic + `,"Message":"x","MessageAttributes":{` + b.String() + `}}`
 }
 
-func TestManyAttributesInANotification(t *testing.T) {
+func TestAllAttributesOfLargeNotificationAreParsed(t *testing.T) {
 	t.Parallel()
 	const n = 16_000
-	body := crowded(n)
+	body := largeNotification(n)
 	if m := adapter.Unwrap(adapter.SNS, body); m.DecodeErr != nil || len(m.Attributes) != n {
 		t.Errorf("got %d attributes, error %v, want %d", len(m.Attributes), m.DecodeErr, n)
 	}
@@ -351,7 +351,7 @@ func TestManyAttributesInANotification(t *testing.T) {
 func BenchmarkAttributesOfANotification(b *testing.B) {
 	for _, n := range []int{100, 16_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			body := crowded(n)
+			body := largeNotification(n)
 			for b.Loop() {
 				adapter.Unwrap(adapter.SNS, body)
 			}

@@ -17,7 +17,7 @@ import (
 
 // A failed receive returns immediately without retrying, so that the consumer's backoff controls the call rate. The
 // same source can still be used for the next receive.
-func TestFailedReceive(t *testing.T) {
+func TestFailedReceiveReturnsWithoutRetrying(t *testing.T) {
 	for code, setup := range map[string]bool{
 		"AWS.SimpleQueueService.NonExistentQueue": true,
 		"com.amazonaws.sqs#QueueDoesNotExist":     true,
@@ -62,7 +62,7 @@ const (
 )
 
 // Errors and logs must not reveal message bodies, keys, or receipt handles, which can be used to delete messages.
-func TestErrorsTellNoSecrets(t *testing.T) {
+func TestErrorsDoNotLeakSecrets(t *testing.T) {
 	const down = http.StatusInternalServerError
 	for name, c := range map[string]struct {
 		fault awstest.Fault
@@ -159,7 +159,7 @@ func (h *harness) purge() {
 // spyHandle captures the receipt handle from SQS responses. It affects only sources that are opened afterward.
 func (h *harness) spyHandle() *string {
 	handle := new(string)
-	h.respond(func(body string) string {
+	h.rewriteResponses(func(body string) string {
 		if _, after, ok := strings.Cut(body, `"ReceiptHandle":"`); ok {
 			*handle, _, _ = strings.Cut(after, `"`)
 		}
@@ -188,7 +188,7 @@ func TestAPollAsksForNoMoreThanItsLimit(t *testing.T) {
 }
 
 // Exceeding the quota of in-flight messages is a transient error and does not lose any messages.
-func TestOverLimitIsExplainedAndPasses(t *testing.T) {
+func TestOverLimitErrorIsTransientAndExplained(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		h.send("m")

@@ -28,7 +28,7 @@ func (h *harness) keepFor(s *adapter.Source, m *queue.Message, d time.Duration) 
 }
 
 // SQS refuses to hide a message for more than twelve hours after it was received, so the source never requests that.
-func TestExtensionsEndWithTwelveHours(t *testing.T) {
+func TestExtensionsStopAtTwelveHourLimit(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{VisibilityTimeout: time.Hour})
 		h.send("body")
@@ -72,7 +72,7 @@ func TestExtensionsEndWithTwelveHours(t *testing.T) {
 
 // A worker that has lost a message must not dead-letter it, because that would create a duplicate. After the visibility
 // timeout expires, no copy is sent unless an extension succeeds first.
-func TestDeadLetterAfterTheVisibility(t *testing.T) {
+func TestDeadLetterFailsIfExpiredVisibilityCannotBeExtended(t *testing.T) {
 	for name, another := range map[string]bool{"another worker has it": true, "nobody has it": false} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
@@ -99,7 +99,7 @@ func TestDeadLetterAfterTheVisibility(t *testing.T) {
 
 // SQS and its emulators report a stale receipt handle in several ways. Each must become ErrNotHeld, with an error
 // message that explains the cause.
-func TestHandlesThatNoLongerCount(t *testing.T) {
+func TestStaleReceiptHandleReturnsErrNotHeld(t *testing.T) {
 	const invalid = "Value AQEB for parameter ReceiptHandle is invalid. Reason: "
 	for _, c := range []struct{ code, message, want string }{
 		{"ReceiptHandleIsInvalid", "The input receipt handle is invalid.", "its receipt handle is no longer valid"},
@@ -136,7 +136,7 @@ func TestHandlesThatNoLongerCount(t *testing.T) {
 						if single { // the whole call is rejected
 							h.reject(c.code, c.message)
 						} else {
-							h.respond(func(body string) string {
+							h.rewriteResponses(func(body string) string {
 								if !strings.Contains(body, `"Successful"`) {
 									return body
 								}

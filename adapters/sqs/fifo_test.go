@@ -38,7 +38,7 @@ func TestStandardQueueHasNoGroups(t *testing.T) {
 
 // If the response to a receive is lost, the SDK's retry gets the same messages, so their groups don't have to wait for
 // the visibility timeout to expire.
-func TestFIFOLostReceiveIsRepeated(t *testing.T) {
+func TestFIFOReceiveIsRetriedAfterLostResponse(t *testing.T) {
 	inFIFO(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{VisibilityTimeout: time.Hour})
 		h.sendTo("a", "a0", "a1")
@@ -50,7 +50,7 @@ func TestFIFOLostReceiveIsRepeated(t *testing.T) {
 		if took := time.Since(start); took > 25*time.Second {
 			t.Errorf("took %v, want only the SDK's backoff, not the one-hour visibility timeout", took)
 		}
-		for _, m := range h.inFIFO() {
+		for _, m := range h.fifoMessages() {
 			if m.ReceiveCount != 1 {
 				t.Errorf("message %s was received %d times, want once", m.Body, m.ReceiveCount)
 			}
@@ -60,7 +60,7 @@ func TestFIFOLostReceiveIsRepeated(t *testing.T) {
 }
 
 // Messages that are received in a batch behind a failing one move closer to maxReceiveCount without ever running.
-func TestFIFOQueueWithFewReceivesIsReadOneMessageAtATime(t *testing.T) {
+func TestFIFOWithLowMaxReceiveCountReceivesOneMessageAtATime(t *testing.T) {
 	for limit, want := range map[int]int{1: 1, 10: 1, 11: 3} {
 		synctest.Test(t, func(t *testing.T) {
 			h := newFIFOHarness(t, nil)
@@ -70,7 +70,7 @@ func TestFIFOQueueWithFewReceivesIsReadOneMessageAtATime(t *testing.T) {
 				t.Fatal(err)
 			}
 			received := 0
-			for _, m := range h.inFIFO() {
+			for _, m := range h.fifoMessages() {
 				received += m.ReceiveCount
 			}
 			if received != want {
@@ -81,7 +81,7 @@ func TestFIFOQueueWithFewReceivesIsReadOneMessageAtATime(t *testing.T) {
 }
 
 // If two polls shared an attempt id, the second would return the same messages as the first.
-func TestFIFOEachPollHasItsOwnAttempt(t *testing.T) {
+func TestFIFOPollsUseDistinctAttemptIDs(t *testing.T) {
 	inFIFO(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		h.sendTo("a", "a0")
@@ -109,7 +109,7 @@ func wantAttempts(t *testing.T, h *harness, calls, ids int) {
 	}
 }
 
-func TestStandardReceiveIsNotRepeated(t *testing.T) {
+func TestStandardReceiveIsNotRetried(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		h.server.Inject(awstest.FailBefore("ReceiveMessage", http.StatusInternalServerError, "InternalError").Once())
@@ -129,7 +129,7 @@ func TestStandardReceiveIsNotRepeated(t *testing.T) {
 
 // A FIFO queue rejects a delete with an expired receipt handle. The ack fails, and the message is redelivered.
 // Reported elsewhere: a FIFO receipt handle expired before the delete. https://github.com/aws/aws-sdk-js/issues/1750
-func TestFIFODeleteByAnExpiredHandle(t *testing.T) {
+func TestFIFODeleteWithExpiredHandleReturnsErrNotHeld(t *testing.T) {
 	inFIFO(t, func(t *testing.T, r *harness) {
 		s := r.open(adapter.Config{})
 		r.sendTo("a", "a0", "a1")
@@ -154,14 +154,14 @@ func TestFIFODeleteByAnExpiredHandle(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		if left := r.inFIFO(); len(left) != 0 {
+		if left := r.fifoMessages(); len(left) != 0 {
 			t.Errorf("messages left in the queue: %+v", left)
 		}
 	})
 }
 
 // On shutdown, received messages are requeued so that another worker gets them immediately and in order.
-func TestFIFOGivesBackInOrder(t *testing.T) {
+func TestFIFOCloseRequeuesInOrder(t *testing.T) {
 	inFIFO(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{VisibilityTimeout: 10 * time.Minute})
 		h.sendTo("a", numbered("a", 4)...)
@@ -181,7 +181,7 @@ func TestFIFOGivesBackInOrder(t *testing.T) {
 
 // If a Receive call with a lower limit takes over an in-flight poll, it returns the earliest messages and requeues the
 // rest, which preserves their order.
-func TestFIFOSurplusOfAPollComesAfterwards(t *testing.T) {
+func TestFIFOSurplusMessagesAreRequeuedInOrder(t *testing.T) {
 	inFIFO(t, func(t *testing.T, h *harness) {
 		s, other := h.open(adapter.Config{}), h.open(adapter.Config{})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -189,9 +189,9 @@ func TestFIFOSurplusOfAPollComesAfterwards(t *testing.T) {
 		if msgs, err := s.Receive(ctx, 10); err == nil {
 			t.Fatalf("got %v from an empty queue", bodiesOf(msgs))
 		}
-		wait := during(func() {
+		wait := runAsync(func() {
 			elapse(time.Second)
-			out, err := h.client.SendMessageBatch(t.Context(), batchOf(h.queue, "a", numbered("a", 5)))
+			out, err := h.client.SendMessageBatch(t.Context(), sendBatchInput(h.queue, "a", numbered("a", 5)))
 			if err != nil || len(out.Failed) > 0 {
 				t.Errorf("send: %+v, %v", out, err)
 			}
@@ -238,7 +238,7 @@ func deviations() []deviation {
 	}
 }
 
-func TestAwstestDeviatesInNothing(t *testing.T) {
+func TestAwstestFollowsFIFORules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, d := range deviations() {
 			if err := d.ask(t.Context(), inProcess()); err != nil {
@@ -248,28 +248,28 @@ func TestAwstestDeviatesInNothing(t *testing.T) {
 	})
 }
 
-// asked wraps a FIFO queue. It records the first error and skips all calls after that.
-type asked struct {
+// fifoProbe wraps a FIFO queue. It records the first error and skips all calls after that.
+type fifoProbe struct {
 	ctx    context.Context //nolint:containedctx // The struct is used for a single check.
 	client *sqs.Client
 	queue  *string
 	err    error
 }
 
-func ask(ctx context.Context, client *sqs.Client, attributes map[string]string) *asked {
+func newFIFOProbe(ctx context.Context, client *sqs.Client, attributes map[string]string) *fifoProbe {
 	all := map[string]string{"FifoQueue": "true"}
 	maps.Copy(all, attributes)
 	out, err := client.CreateQueue(ctx, &sqs.CreateQueueInput{
 		QueueName: aws.String("d-" + rand.Text() + ".fifo"), Attributes: all,
 	})
-	a := &asked{ctx: ctx, client: client, err: err}
+	a := &fifoProbe{ctx: ctx, client: client, err: err}
 	if err == nil {
 		a.queue = out.QueueUrl
 	}
 	return a
 }
 
-func (a *asked) send(group, id string) {
+func (a *fifoProbe) send(group, id string) {
 	if a.err == nil {
 		_, a.err = a.client.SendMessage(a.ctx, &sqs.SendMessageInput{
 			QueueUrl: a.queue, MessageBody: aws.String("body"), MessageGroupId: &group, MessageDeduplicationId: &id,
@@ -277,7 +277,7 @@ func (a *asked) send(group, id string) {
 	}
 }
 
-func (a *asked) receive(attempt string) []types.Message {
+func (a *fifoProbe) receive(attempt string) []types.Message {
 	if a.err != nil {
 		return nil
 	}
@@ -293,7 +293,7 @@ func (a *asked) receive(attempt string) []types.Message {
 }
 
 // all polls until it gets an empty response, because a server may return only one group's messages at a time.
-func (a *asked) all() (msgs []types.Message) {
+func (a *fifoProbe) all() (msgs []types.Message) {
 	for {
 		got := a.receive(rand.Text())
 		if msgs = append(msgs, got...); len(got) == 0 {
@@ -302,7 +302,7 @@ func (a *asked) all() (msgs []types.Message) {
 	}
 }
 
-func (a *asked) delete(msgs []types.Message) {
+func (a *fifoProbe) delete(msgs []types.Message) {
 	for _, m := range msgs {
 		if a.err == nil {
 			_, a.err = a.client.DeleteMessage(a.ctx,
@@ -311,7 +311,7 @@ func (a *asked) delete(msgs []types.Message) {
 	}
 }
 
-func (a *asked) want(msgs []types.Message, n int) error {
+func (a *fifoProbe) want(msgs []types.Message, n int) error {
 	if a.err == nil && len(msgs) != n {
 		a.err = fmt.Errorf("got %d messages, want %d", len(msgs), n)
 	}
@@ -319,7 +319,7 @@ func (a *asked) want(msgs []types.Message, n int) error {
 }
 
 func dedupAfterDelete(ctx context.Context, client *sqs.Client) error {
-	a := ask(ctx, client, nil)
+	a := newFIFOProbe(ctx, client, nil)
 	a.send("g", "id")
 	first := a.all()
 	if err := a.want(first, 1); err != nil {
@@ -331,14 +331,14 @@ func dedupAfterDelete(ctx context.Context, client *sqs.Client) error {
 }
 
 func dedupOverGroups(ctx context.Context, client *sqs.Client) error {
-	a := ask(ctx, client, nil)
+	a := newFIFOProbe(ctx, client, nil)
 	a.send("g", "id")
 	a.send("h", "id")
 	return a.want(a.all(), 1)
 }
 
 func dedupInGroups(ctx context.Context, client *sqs.Client) error {
-	a := ask(ctx, client, map[string]string{
+	a := newFIFOProbe(ctx, client, map[string]string{
 		"DeduplicationScope": "messageGroup", "FifoThroughputLimit": "perMessageGroupId",
 	})
 	a.send("g", "id")
@@ -348,7 +348,7 @@ func dedupInGroups(ctx context.Context, client *sqs.Client) error {
 }
 
 func repeatedReceive(ctx context.Context, client *sqs.Client) error {
-	a := ask(ctx, client, nil)
+	a := newFIFOProbe(ctx, client, nil)
 	a.send("g", "id")
 	first, again := a.receive("attempt"), a.receive("attempt")
 	if err := a.want(first, 1); err != nil {

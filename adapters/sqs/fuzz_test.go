@@ -77,10 +77,10 @@ func FuzzDeadLetter(f *testing.F) {
 				before[name] = v
 			}
 		}
-		if back, err := adapter.Restore(got); err == nil && told(back) != told(before) {
-			t.Errorf("got back\n%s\nwant\n%s", told(back), told(before))
+		if back, err := adapter.Restore(got); err == nil && dump(back) != dump(before) {
+			t.Errorf("got back\n%s\nwant\n%s", dump(back), dump(before))
 		} else if err != nil && len(before) == len(original) {
-			t.Errorf("got %v, want\n%s", err, told(before))
+			t.Errorf("got %v, want\n%s", err, dump(before))
 		}
 	})
 }
@@ -126,13 +126,13 @@ func FuzzNextDeadLetter(f *testing.F) {
 		}
 		is, still := adapter.FirstSent(next)
 		if (unreadable == nil) != (still == nil) {
-			t.Errorf("got error %v for\n%s\nbut previously %v for\n%s", still, told(next), unreadable, told(received))
+			t.Errorf("got error %v for\n%s\nbut previously %v for\n%s", still, dump(next), unreadable, dump(received))
 		}
 		if was.IsZero() || was.After(now) {
 			was = now
 		}
 		if is.IsZero() && unreadable == nil || is.After(was) {
-			t.Errorf("got SentAt %v, want %v:\n%s\nafter\n%s", is, was, told(next), told(received))
+			t.Errorf("got SentAt %v, want %v:\n%s\nafter\n%s", is, was, dump(next), dump(received))
 		}
 	})
 }

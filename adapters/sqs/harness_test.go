@@ -212,8 +212,8 @@ func each(msgs []*queue.Message, f func(*queue.Message) error) []error {
 	return errs
 }
 
-// during runs f in a new goroutine and returns a function that waits for it to finish.
-func during(f func()) (wait func()) {
+// runAsync runs f in a new goroutine and returns a function that waits for it to finish.
+func runAsync(f func()) (wait func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -264,7 +264,7 @@ func (h *harness) sendTo(group string, bodies ...string) (ids []string) {
 	return ids
 }
 
-func (h *harness) inFIFO() []awstest.Message { return h.server.Messages("work.fifo") }
+func (h *harness) fifoMessages() []awstest.Message { return h.server.Messages("work.fifo") }
 
 func bodiesOf(msgs []*queue.Message) (all []string) {
 	for _, m := range msgs {
@@ -298,12 +298,12 @@ func (h *harness) deadLetters() (all []types.Message) {
 	}
 }
 
-func deleteOf(queue string, handle *string) *sqs.DeleteMessageInput {
+func deleteInput(queue string, handle *string) *sqs.DeleteMessageInput {
 	return &sqs.DeleteMessageInput{QueueUrl: &queue, ReceiptHandle: handle}
 }
 
-// batchOf builds a request that sends all the bodies in one batch, so that a waiting long poll receives them together.
-func batchOf(queue, group string, bodies []string) *sqs.SendMessageBatchInput {
+// sendBatchInput builds a request that sends all the bodies in one batch, so that a waiting long poll receives them together.
+func sendBatchInput(queue, group string, bodies []string) *sqs.SendMessageBatchInput {
 	in := &sqs.SendMessageBatchInput{QueueUrl: &queue}
 	for i, b := range bodies {
 		in.Entries = append(in.Entries, types.SendMessageBatchRequestEntry{

@@ -30,8 +30,8 @@ import (
 // in real time for it to expire.
 const serverVisibility = 3 * time.Second
 
-// onServer creates a new queue and dead-letter queue on the server at CLAIMONCE_SQS_ENDPOINT.
-func onServer(t *testing.T) *harness {
+// newServerHarness creates a new queue and dead-letter queue on the server at CLAIMONCE_SQS_ENDPOINT.
+func newServerHarness(t *testing.T) *harness {
 	t.Helper()
 	h := &harness{t: t, client: serverClient(t)}
 	name := "t-" + rand.Text()
@@ -43,9 +43,9 @@ func onServer(t *testing.T) *harness {
 }
 
 // When one of several concurrent extensions fails, only the affected message gets the error.
-func TestServerBatchWithAnEntryThatFails(t *testing.T) {
+func TestServerExtendFailsOnlyForAckedMessage(t *testing.T) {
 	t.Parallel()
-	h := onServer(t)
+	h := newServerHarness(t)
 	s := h.open(adapter.Config{})
 	h.sendMany(9)
 	msgs := h.take(s, 9)
@@ -68,9 +68,9 @@ func TestServerBatchWithAnEntryThatFails(t *testing.T) {
 }
 
 // One of the messages has been deleted by another consumer, so every server treats its receipt handle as invalid.
-func TestServerBatchWithAMessageThatIsGone(t *testing.T) {
+func TestServerNackFailsOnlyForDeletedMessage(t *testing.T) {
 	t.Parallel()
-	h := onServer(t)
+	h := newServerHarness(t)
 	s := h.open(adapter.Config{VisibilityTimeout: 60 * time.Second})
 	h.sendMany(5)
 	msgs := h.take(s, 5)
@@ -106,9 +106,9 @@ func serverClient(t *testing.T) *sqs.Client {
 	})
 }
 
-func TestServerDeadLetterKeepsTypes(t *testing.T) {
+func TestServerDeadLetterPreservesAttributeTypes(t *testing.T) {
 	t.Parallel()
-	h := onServer(t)
+	h := newServerHarness(t)
 	s := h.open(adapter.Config{})
 	sent := map[string]types.MessageAttributeValue{
 		queue.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: aws.String("k")},
@@ -152,9 +152,9 @@ func TestServerDeadLetterKeepsTypes(t *testing.T) {
 	}
 }
 
-func TestServerCheck(t *testing.T) {
+func TestServerCheckReadsRetentionAndDetectsMissingQueue(t *testing.T) {
 	t.Parallel()
-	h := onServer(t)
+	h := newServerHarness(t)
 	s := h.open(adapter.Config{})
 	if err := s.Check(t.Context()); err != nil {
 		t.Error(err)
@@ -175,22 +175,22 @@ var shortPolls = adapter.Config{WaitTime: 2 * time.Second}
 func TestServerContract(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
-	harness := contractHarness(t, func() *sqs.Client { return serverClient(t) }, shortPolls, false, patience(t))
-	harness.KnownFailures = knownOf(t, false)
+	harness := contractHarness(t, func() *sqs.Client { return serverClient(t) }, shortPolls, false, contractVisibility(t))
+	harness.KnownFailures = knownFailures(t, false)
 	adaptertest.Run(t, harness)
 }
 
-func TestServerContractOfAFIFOQueue(t *testing.T) {
+func TestServerContractFIFO(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
-	harness := contractHarness(t, func() *sqs.Client { return serverClient(t) }, shortPolls, true, patience(t))
-	harness.KnownFailures = knownOf(t, true)
+	harness := contractHarness(t, func() *sqs.Client { return serverClient(t) }, shortPolls, true, contractVisibility(t))
+	harness.KnownFailures = knownFailures(t, true)
 	adaptertest.Run(t, harness)
 }
 
-// patience returns the visibility timeout for the contract tests. It is doubled on moto, where calls can be blocked by
+// contractVisibility returns the visibility timeout for the contract tests. It is doubled on moto, where calls can be blocked by
 // long polls, so an extension may arrive late.
-func patience(t *testing.T) time.Duration {
+func contractVisibility(t *testing.T) time.Duration {
 	t.Helper()
 	if serverName(t) == "moto" {
 		return 2 * serverVisibility
@@ -198,8 +198,8 @@ func patience(t *testing.T) time.Duration {
 	return serverVisibility
 }
 
-// knownOf returns the contract tests that the server is known to fail, as listed in testdata/servers.txt.
-func knownOf(t *testing.T, fifo bool) map[string]adaptertest.KnownFailure {
+// knownFailures returns the contract tests that the server is known to fail, as listed in testdata/servers.txt.
+func knownFailures(t *testing.T, fifo bool) map[string]adaptertest.KnownFailure {
 	t.Helper()
 	list, err := os.ReadFile("testdata/servers.txt")
 	if err != nil {
@@ -229,9 +229,9 @@ func drain(t *testing.T, client *sqs.Client, queue string) []queue.Message {
 	return all
 }
 
-// deviates lists the SQS rules that each third-party server is known to violate. To keep the list accurate, the test
+// knownDeviations lists the SQS rules that each third-party server is known to violate. To keep the list accurate, the test
 // fails if a server violates an unlisted rule or follows a listed one.
-func deviates() map[string][]string {
+func knownDeviations() map[string][]string {
 	return map[string][]string{
 		"localstack": {
 			"an id is recognized in its group only, if the queue says so",
@@ -248,11 +248,11 @@ func deviates() map[string][]string {
 
 // This test reports where the server's deduplication behavior differs from that of SQS.
 // Reported elsewhere: emulators deduplicated differently from AWS. https://github.com/softwaremill/elasticmq/issues/354
-func TestServerDeviations(t *testing.T) {
+func TestServerHasOnlyKnownDeviationsFromSQS(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	server := serverName(t)
-	expected, known := deviates()[server]
+	expected, known := knownDeviations()[server]
 	for _, d := range deviations() {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
@@ -298,11 +298,11 @@ func serverName(t *testing.T) string {
 
 // A message that already has the maximum of ten attributes can be dead-lettered on a third-party server. Its original
 // attributes can be restored, and it keeps its send time when it is moved back.
-func TestServerDeadLetterOfTenAttributes(t *testing.T) {
+func TestServerDeadLetterPreservesAllTenAttributes(t *testing.T) {
 	t.Parallel()
-	h := onServer(t)
+	h := newServerHarness(t)
 	s := h.open(adapter.Config{})
-	sent := ten("X", value("Binary.png", "\x00\xff"))
+	sent := tenAttrs("X", value("Binary.png", "\x00\xff"))
 	h.put(h.queue, "body", sent)
 	m := h.take(s, 1)[0]
 	first := m.SentAt
@@ -317,10 +317,10 @@ func TestServerDeadLetterOfTenAttributes(t *testing.T) {
 	}
 	dead := out.Messages[0]
 	if _, there := dead.MessageAttributes["X"]; there || len(dead.MessageAttributes) != 10 {
-		t.Errorf("got\n%s\nwant ten attributes without X", told(dead.MessageAttributes))
+		t.Errorf("got\n%s\nwant ten attributes without X", dump(dead.MessageAttributes))
 	}
-	if got, err := adapter.Restore(dead.MessageAttributes); err != nil || told(got) != told(sent) {
-		t.Errorf("got %v and\n%s\nwant\n%s", err, told(got), told(sent))
+	if got, err := adapter.Restore(dead.MessageAttributes); err != nil || dump(got) != dump(sent) {
+		t.Errorf("got %v and\n%s\nwant\n%s", err, dump(got), dump(sent))
 	}
 	h.put(h.queue, *dead.Body, dead.MessageAttributes)
 	if m := h.take(s, 1)[0]; !m.SentAt.Equal(first) || m.DecodeErr != nil {
@@ -328,9 +328,9 @@ func TestServerDeadLetterOfTenAttributes(t *testing.T) {
 	}
 }
 
-func TestServerTakesOutboxMessages(t *testing.T) {
+func TestServerAcceptsOutboxMessages(t *testing.T) {
 	t.Parallel()
-	h := onServer(t)
+	h := newServerHarness(t)
 	fifo := h.makeQueue("t-"+rand.Text()+".fifo", map[string]string{"FifoQueue": "true"})
 	for _, queue := range []string{h.queue, fifo} {
 		var all []dedupe.OutboxMessage

@@ -43,8 +43,8 @@ func TestMain(m *testing.M) {
 	_, _ = io.Copy(io.Discard, os.Stdin) // Block until the parent test closes stdin.
 }
 
-// inAnotherProcess starts an SQS server in a subprocess, which runs until the test ends.
-func inAnotherProcess(t *testing.T) (endpoint string) {
+// startServerProcess starts an SQS server in a subprocess, which runs until the test ends.
+func startServerProcess(t *testing.T) (endpoint string) {
 	t.Helper()
 	server := exec.CommandContext(t.Context(), os.Args[0])
 	server.Env = append(os.Environ(), serveVariable+"=1")
@@ -61,7 +61,7 @@ func TestNoBatchIsLost(t *testing.T) {
 	t.Parallel()
 	const messages = 15_000
 	client := sqs.New(sqs.Options{
-		Region: "eu-west-1", BaseEndpoint: aws.String(inAnotherProcess(t)),
+		Region: "eu-west-1", BaseEndpoint: aws.String(startServerProcess(t)),
 		Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 	})
 	queue := fill(t, client, messages)
@@ -69,7 +69,7 @@ func TestNoBatchIsLost(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	seen := work(t, s, messages)
+	seen := consumeAll(t, s, messages)
 	if err := s.Close(t.Context()); err != nil {
 		t.Error(err)
 	}
@@ -83,14 +83,14 @@ func TestNoBatchIsLost(t *testing.T) {
 			t.Errorf("message %d was received again before its visibility timeout expired", i)
 		}
 	}
-	hidden := hiddenIn(t, client, queue)
+	hidden := inFlightCount(t, client, queue)
 	if unseen > 0 || hidden != "0" {
 		t.Errorf("%d of %d messages were never received and %s are still in flight: responses were lost",
 			unseen, messages, hidden)
 	}
 }
 
-func hiddenIn(t *testing.T, client *sqs.Client, queue string) string {
+func inFlightCount(t *testing.T, client *sqs.Client, queue string) string {
 	t.Helper()
 	out, err := client.GetQueueAttributes(t.Context(), &sqs.GetQueueAttributesInput{
 		QueueUrl: &queue,
@@ -129,9 +129,9 @@ func fill(t *testing.T, client *sqs.Client, messages int) (queue string) {
 	return *made.QueueUrl
 }
 
-// work imitates a consumer by receiving in one goroutine and acking in many. It stops when all messages have arrived or
+// consumeAll imitates a consumer by receiving in one goroutine and acking in many. It stops when all messages have arrived or
 // a receive times out, and returns the number of deliveries of each body.
-func work(t *testing.T, s *adapter.Source, messages int) map[string]int {
+func consumeAll(t *testing.T, s *adapter.Source, messages int) map[string]int {
 	t.Helper()
 	seen := map[string]int{}
 	var acks sync.WaitGroup

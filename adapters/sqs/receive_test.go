@@ -25,7 +25,7 @@ import (
 // The source uses the queue's visibility timeout unless Config overrides it.
 // Reported elsewhere: a library overrode the queue's 150 s visibility timeout with 30 s, so slow handlers ran
 // repeatedly. https://github.com/Particular/NServiceBus/issues/6197
-func TestVisibility(t *testing.T) {
+func TestQueueVisibilityTimeoutAppliesUnlessOverridden(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		configured time.Duration
@@ -65,7 +65,7 @@ func TestVisibility(t *testing.T) {
 // SQS returns only the attributes that a receive requests, so the key would otherwise appear to be missing.
 // Reported elsewhere: the key seemed missing because the receive didn't request it.
 // https://github.com/softwaremill/elasticmq/pull/106
-func TestAllAttributesAreAskedFor(t *testing.T) {
+func TestReceiveRequestsAllAttributes(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		send(t, h.client, h.queue, queue.Message{
@@ -84,7 +84,7 @@ func TestAllAttributesAreAskedFor(t *testing.T) {
 	})
 }
 
-func TestLastPoll(t *testing.T) {
+func TestLastPollReportsTimeOfLatestResponse(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		if got := s.Describe().LastPoll(); !got.IsZero() {
@@ -102,7 +102,7 @@ func TestLastPoll(t *testing.T) {
 
 // The messages in a lost response are already invisible, so if the SDK retried the receive, the queue would appear to
 // be empty.
-func TestLostResponseIsNotRepeated(t *testing.T) {
+func TestReceiveIsNotRetriedAfterLostResponse(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		h.send("body")
@@ -120,7 +120,7 @@ func TestLostResponseIsNotRepeated(t *testing.T) {
 }
 
 // A silently dropped connection must not block Receive forever.
-func TestPollWithoutAResponseEnds(t *testing.T) {
+func TestUnansweredPollTimesOut(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		h.server.Inject(awstest.Delay("ReceiveMessage", 24*time.Hour, 0).Once())
@@ -136,8 +136,8 @@ func TestPollWithoutAResponseEnds(t *testing.T) {
 	})
 }
 
-// cancelled calls Receive, cancels it after one second, and checks that it returns immediately.
-func (h *harness) cancelled(s *adapter.Source, limit int) {
+// receiveAndCancel calls Receive, cancels it after one second, and checks that it returns immediately.
+func (h *harness) receiveAndCancel(s *adapter.Source, limit int) {
 	h.t.Helper()
 	ctx, cancel := context.WithCancel(h.t.Context())
 	before := time.Now()
@@ -161,10 +161,10 @@ func (h *harness) wantVisible(receives int) {
 }
 
 // If Receive is canceled during a long poll, any messages that the poll returns later must be made visible again.
-func TestCanceledPollGivesBack(t *testing.T) {
+func TestCanceledPollReleasesItsMessages(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
-		h.cancelled(s, 10)
+		h.receiveAndCancel(s, 10)
 		h.sendAtOnce(3)
 		synctest.Wait()
 		h.wantLeft(3)
@@ -177,7 +177,7 @@ func TestCanceledPollGivesBack(t *testing.T) {
 
 // If the response arrives just as the context expires, its messages must be either returned to the caller or released
 // back to the queue.
-func TestResponseAtTheStop(t *testing.T) {
+func TestResponseRacingWithCancellationDoesNotLeakMessages(t *testing.T) {
 	for range 50 {
 		inBubble(t, func(t *testing.T, h *harness) {
 			s := h.open(adapter.Config{})
@@ -194,10 +194,10 @@ func TestResponseAtTheStop(t *testing.T) {
 	}
 }
 
-func TestNextReceiveTakesAPollOver(t *testing.T) {
+func TestNextReceiveReusesInFlightPoll(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
-		h.cancelled(s, 10)
+		h.receiveAndCancel(s, 10)
 		time.AfterFunc(time.Second, func() { h.sendAtOnce(3) })
 		msgs, err := s.Receive(t.Context(), 1)
 		if err != nil || len(msgs) != 1 || msgs[0].ReceiveCount != 1 {
@@ -261,8 +261,8 @@ func (h *harness) hidden() (n int) {
 	return n
 }
 
-// ahead returns a source that has delivered 20 messages from a backlog and prefetched ten more for the next Receive.
-func (h *harness) ahead(cfg adapter.Config) *adapter.Source {
+// openWithPrefetch returns a source that has delivered 20 messages from a backlog and prefetched ten more for the next Receive.
+func (h *harness) openWithPrefetch(cfg adapter.Config) *adapter.Source {
 	h.t.Helper()
 	h.sendMany(100)
 	h.slowReceives()
@@ -275,7 +275,7 @@ func (h *harness) ahead(cfg adapter.Config) *adapter.Source {
 
 func TestPollsStayWithinTheLimit(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		s, got, most := h.ahead(adapter.Config{}), 20, 0
+		s, got, most := h.openWithPrefetch(adapter.Config{}), 20, 0
 		for got < 100 {
 			n := h.receiveTimes(s, 1, 25)
 			most = max(most, h.hidden()-got)
@@ -287,12 +287,12 @@ func TestPollsStayWithinTheLimit(t *testing.T) {
 	})
 }
 
-func TestUncollectedMessagesGoBack(t *testing.T) {
+func TestUnusedPrefetchedMessagesAreReleased(t *testing.T) {
 	for visibility, kept := range map[time.Duration]time.Duration{
 		3 * time.Second: 150 * time.Millisecond, time.Hour: time.Second,
 	} {
 		inBubble(t, func(t *testing.T, h *harness) {
-			h.ahead(adapter.Config{VisibilityTimeout: visibility})
+			h.openWithPrefetch(adapter.Config{VisibilityTimeout: visibility})
 			elapse(kept - 1)
 			before := h.hidden()
 			elapse(1)
@@ -303,32 +303,32 @@ func TestUncollectedMessagesGoBack(t *testing.T) {
 	}
 }
 
-func TestCloseHandsUncollectedMessagesBackAtOnce(t *testing.T) {
+func TestCloseReleasesPrefetchedMessagesImmediately(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		s := h.ahead(adapter.Config{})
+		s := h.openWithPrefetch(adapter.Config{})
 		start := time.Now()
-		closed(t, s)
+		closeSource(t, s)
 		if took := time.Since(start); took != 0 || h.hidden() != 0 {
 			t.Errorf("Close took %v and left %d messages hidden", took, h.hidden())
 		}
 	})
 }
 
-func TestCloseWaitsOnceForAllPolls(t *testing.T) {
+func TestCloseWaitsForPollsConcurrently(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		s := h.ahead(adapter.Config{})
+		s := h.openWithPrefetch(adapter.Config{})
 		h.receiveTimes(s, 8, 74)
 		start := time.Now()
-		closed(t, s)
+		closeSource(t, s)
 		if took := time.Since(start); took > pollTime {
 			t.Errorf("Close took %v, want at most %v", took, pollTime)
 		}
 	})
 }
 
-func TestOneLongPollAfterABurst(t *testing.T) {
+func TestSourceReturnsToSingleLongPollAfterBurst(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		s := h.ahead(adapter.Config{VisibilityTimeout: time.Hour})
+		s := h.openWithPrefetch(adapter.Config{VisibilityTimeout: time.Hour})
 		h.receiveTimes(s, 8, 74)
 		time.AfterFunc(2*time.Second, func() { h.send("body") })
 		h.receiveTimes(s, 1, 74)
@@ -345,7 +345,7 @@ func TestOneLongPollAfterABurst(t *testing.T) {
 
 // Returning the error would make the worker back off, and in the meantime the messages from the successful polls would
 // be released back to the queue.
-func TestOneFailedPollAmongOthersIsOnlyLogged(t *testing.T) {
+func TestPollErrorIsOnlyLoggedIfAnotherPollSucceeds(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.sendMany(20)
 		s := h.open(adapter.Config{})
@@ -359,7 +359,7 @@ func TestOneFailedPollAmongOthersIsOnlyLogged(t *testing.T) {
 	})
 }
 
-func TestFIFOResponseOfAnEarlierPollSaysWhenItWasPolled(t *testing.T) {
+func TestPrefetchedFIFOMessageReportsOriginalPollTime(t *testing.T) {
 	inFIFO(t, func(t *testing.T, h *harness) {
 		for _, group := range numbered("g", 50) {
 			h.sendTo(group, "body")
@@ -378,15 +378,15 @@ func TestFIFOResponseOfAnEarlierPollSaysWhenItWasPolled(t *testing.T) {
 	})
 }
 
-// cutter is an HTTP client that simulates a broken connection by truncating the next response to a given action.
-type cutter struct {
+// truncatingClient is an HTTP client that simulates a broken connection by truncating the next response to a given action.
+type truncatingClient struct {
 	base   aws.HTTPClient
 	action atomic.Pointer[string]
 }
 
-func (c *cutter) next(action string) { c.action.Store(&action) }
+func (c *truncatingClient) next(action string) { c.action.Store(&action) }
 
-func (c *cutter) Do(r *http.Request) (*http.Response, error) {
+func (c *truncatingClient) Do(r *http.Request) (*http.Response, error) {
 	resp, err := c.base.Do(r)
 	a := c.action.Load()
 	if err == nil && a != nil && r.Header.Get("X-Amz-Target") == "AmazonSQS."+*a && c.action.CompareAndSwap(a, nil) {
@@ -398,18 +398,18 @@ func (c *cutter) Do(r *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-func (h *harness) openCut(cfg adapter.Config) (*adapter.Source, *cutter) {
-	c := &cutter{base: h.server.Client()}
+func (h *harness) openTruncating(cfg adapter.Config) (*adapter.Source, *truncatingClient) {
+	c := &truncatingClient{base: h.server.Client()}
 	h.client = sqs.New(h.client.Options(), func(o *sqs.Options) { o.HTTPClient = c })
 	return h.open(cfg), c
 }
 
 // A request whose response is truncated is retried as if no response had arrived. A retried receive on a FIFO queue
 // returns the same messages, and a call that took effect is not reported as failed.
-func TestCutResponsesAreRetried(t *testing.T) {
+func TestCallsAreRetriedAfterTruncatedResponse(t *testing.T) {
 	t.Parallel()
 	inFIFO(t, func(t *testing.T, h *harness) {
-		s, c := h.openCut(adapter.Config{WaitTime: time.Second})
+		s, c := h.openTruncating(adapter.Config{WaitTime: time.Second})
 		h.sendTo("g", "first")
 		c.next("ReceiveMessage")
 		started := time.Now()
@@ -437,10 +437,10 @@ func TestCutResponsesAreRetried(t *testing.T) {
 }
 
 // On a standard queue, a retry cannot recover the messages in the truncated response and would only mask their loss.
-func TestCutReceiveOfAStandardQueueIsNotRepeated(t *testing.T) {
+func TestTruncatedReceiveIsNotRetriedOnStandardQueue(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
-		s, c := h.openCut(adapter.Config{WaitTime: time.Second})
+		s, c := h.openTruncating(adapter.Config{WaitTime: time.Second})
 		h.send("body")
 		c.next("ReceiveMessage")
 		if msgs, err := s.Receive(t.Context(), 10); !errors.Is(err, io.ErrUnexpectedEOF) || len(msgs) > 0 {

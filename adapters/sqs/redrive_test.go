@@ -14,13 +14,13 @@ import (
 )
 
 // A redriven message keeps its original send time and all of its attributes, even if it has the maximum of ten.
-func TestRedriveBringsBackWhatWasSent(t *testing.T) {
+func TestRedriveRestoresOriginalMessage(t *testing.T) {
 	for _, n := range []int{0, 4, 9, 10} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
 				s := h.open(adapter.Config{})
 				sent := values{}
-				for name, v := range ten("X", value("Binary.png", "\x00\xff")) {
+				for name, v := range tenAttrs("X", value("Binary.png", "\x00\xff")) {
 					if len(sent) < n {
 						sent[name] = v
 					}
@@ -39,7 +39,7 @@ func TestRedriveBringsBackWhatWasSent(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				defer closed(t, dead)
+				defer closeSource(t, dead)
 				d := h.take(dead, 1)[0]
 				if d.DeadLetterReason != deadletter.Exhausted || d.Identity != exhausted().Identity {
 					t.Errorf("got the reason %q and the identity %q", d.DeadLetterReason, d.Identity)
@@ -63,8 +63,8 @@ func TestRedriveBringsBackWhatWasSent(t *testing.T) {
 				}
 				raw := h.fetch(h.queue)
 				back, err := adapter.Restore(raw.MessageAttributes)
-				if err != nil || told(back) != told(sent) || *raw.Body != "body" {
-					t.Errorf("got back %q, %v, want\n%s", told(back), err, told(sent))
+				if err != nil || dump(back) != dump(sent) || *raw.Body != "body" {
+					t.Errorf("got back %q, %v, want\n%s", dump(back), err, dump(sent))
 				}
 			})
 		})
@@ -75,7 +75,7 @@ func TestRedriveBringsBackWhatWasSent(t *testing.T) {
 // the send time. The estimate must not be later than the real time, or the message could run after its record has
 // expired. Nor may it precede the move by more than the queue's retention period, or the message would be rejected as
 // too old.
-func TestRedriveOfWhatSQSMovedItselfMakesNothingYounger(t *testing.T) {
+func TestRedriveNeverUnderestimatesAgeOfMessageMovedBySQS(t *testing.T) {
 	const day = 24 * time.Hour
 	for name, c := range map[string]struct{ told, counted time.Duration }{
 		"configured retention": {4 * day, 4 * day}, "default retention": {0, 14 * day},
@@ -101,7 +101,7 @@ func TestRedriveOfWhatSQSMovedItselfMakesNothingYounger(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				defer closed(t, dead)
+				defer closeSource(t, dead)
 				deadLetter := h.take(dead, 1)[0]
 				if err := dead.Redrive(t.Context(), deadLetter, h.queue); err != nil {
 					t.Fatal(err)
@@ -134,7 +134,7 @@ func TestRedriveLosesNothingWhenTheDeleteFails(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer closed(t, dead)
+		defer closeSource(t, dead)
 		d := h.take(dead, 1)[0]
 		h.server.Inject(awstest.FailBefore("DeleteMessageBatch", 400, "AccessDenied"))
 		if err := dead.Redrive(t.Context(), d, h.queue); err == nil {

@@ -25,7 +25,7 @@ func (s *Source) requeueDelay(ds []*delivery) (delay time.Duration) {
 		retention := retrypolicy.Retention{
 			Start: d.message.EnqueuedAt, Period: d.message.Retention, Visibility: s.cachedVisibility(),
 		}
-		if retention.IsEnding(now) {
+		if retention.IsPastDeadline(now) {
 			return 0
 		}
 		delay = retention.Limit(delay, now)

@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-func TestLastPollOfAStopDeadLettersALastDeliveryWithItsKeyAndReason(t *testing.T) {
+func TestFinalDeliveryDuringCloseIsDeadLetteredWithKeyAndReason(t *testing.T) {
 	for _, c := range []struct{ atStart, limit, wantDead int }{{1, 1, 1}, {2, 2, 0}, {1, 2, 0}} {
 		limit, wantDead := c.limit, c.wantDead
 		inBubble(t, func(t *testing.T, h *harness) {
@@ -25,7 +25,7 @@ func TestLastPollOfAStopDeadLettersALastDeliveryWithItsKeyAndReason(t *testing.T
 			if got, _ := s.Receive(ctx, 1); len(got) > 0 {
 				t.Fatalf("got %v, want a poll that is still running", got)
 			}
-			wait := during(func() { closed(t, s) })
+			wait := runAsync(func() { closeSource(t, s) })
 			elapse(time.Second)
 			h.send("k")
 			wait()
@@ -45,7 +45,7 @@ func TestLastPollOfAStopDeadLettersALastDeliveryWithItsKeyAndReason(t *testing.T
 	}
 }
 
-func TestStopDelaysNoMessageBeyondItsRetention(t *testing.T) {
+func TestCloseDoesNotDelayMessagePastRetentionPeriod(t *testing.T) {
 	withAttributes(t, map[string]string{"MessageRetentionPeriod": "60"}, func(t *testing.T, h *harness) {
 		h.setReceiveLimit(3) // With this limit, the redelivery delay would normally be 25s.
 		s := h.openChecked()
@@ -54,7 +54,7 @@ func TestStopDelaysNoMessageBeyondItsRetention(t *testing.T) {
 		if _, err := s.Receive(t.Context(), 1); err != nil {
 			t.Fatal(err)
 		}
-		closed(t, s)
+		closeSource(t, s)
 		if m := h.server.Messages("work")[0]; m.VisibleAt.Sub(m.SentAt) > 54*time.Second {
 			t.Errorf("the message becomes visible %v after it was sent, want at most 54s", m.VisibleAt.Sub(m.SentAt))
 		}

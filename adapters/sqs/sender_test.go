@@ -92,7 +92,7 @@ func TestSenderSendsBatchesOfTen(t *testing.T) {
 	})
 }
 
-func TestSenderKeepsBatchesBelowTheirSize(t *testing.T) {
+func TestSenderKeepsBatchesWithinSizeLimit(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
 		var all []dedupe.OutboxMessage
@@ -110,7 +110,7 @@ func TestSenderKeepsBatchesBelowTheirSize(t *testing.T) {
 	})
 }
 
-func TestSenderRepeatsEntriesThatFailed(t *testing.T) {
+func TestSenderRetriesFailedEntries(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.server.Inject(awstest.FailEntries("SendMessageBatch", false, 1).Once())
@@ -126,7 +126,7 @@ func TestSenderRepeatsEntriesThatFailed(t *testing.T) {
 }
 
 // If SQS permanently rejects an entry, Send returns an error so that the caller sends the batch again later.
-func TestSenderTellsOfEntriesThatStayRejected(t *testing.T) {
+func TestSenderReportsPermanentlyRejectedEntries(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.server.Inject(awstest.FailEntries("SendMessageBatch", true, 0))
@@ -138,7 +138,7 @@ func TestSenderTellsOfEntriesThatStayRejected(t *testing.T) {
 	})
 }
 
-func TestSenderKeepsOrderOfAGroup(t *testing.T) {
+func TestSenderPreservesOrderWithinGroup(t *testing.T) {
 	t.Parallel()
 	inFIFO(t, func(t *testing.T, h *harness) {
 		var all []dedupe.OutboxMessage
@@ -153,14 +153,14 @@ func TestSenderKeepsOrderOfAGroup(t *testing.T) {
 		}
 		remove()
 		// The second call contains only group b's second message, which is at index 0 and is therefore rejected too.
-		if got := bodies(h.inFIFO()); !slices.Equal(got, []string{"body 1"}) {
+		if got := bodies(h.fifoMessages()); !slices.Equal(got, []string{"body 1"}) {
 			t.Errorf("got %v, want each group to stop at its rejected message", got)
 		}
 		if err := h.sender().Send(t.Context(), outboxBatch(all...)); err != nil {
 			t.Fatal(err)
 		}
 		order := map[string][]string{}
-		for _, m := range h.inFIFO() {
+		for _, m := range h.fifoMessages() {
 			order[m.Group] = append(order[m.Group], m.Body)
 		}
 		if fmt.Sprint(order) != "map[a:[body 0 body 2 body 3] b:[body 1 body 4]]" {
@@ -171,7 +171,7 @@ func TestSenderKeepsOrderOfAGroup(t *testing.T) {
 
 // Customers choose their own keys, so two tenants may use the same one. A stuck message from one tenant must not block
 // the other tenant's message.
-func TestSenderGivesEachTenantsKeyItsOwnGroup(t *testing.T) {
+func TestSenderUsesSeparateGroupPerTenantAndKey(t *testing.T) {
 	t.Parallel()
 	inFIFO(t, func(t *testing.T, h *harness) {
 		for n, c := range []struct{ tenant, key string }{
@@ -184,7 +184,7 @@ func TestSenderGivesEachTenantsKeyItsOwnGroup(t *testing.T) {
 			}
 		}
 		groups := map[string][]string{}
-		for _, m := range h.inFIFO() {
+		for _, m := range h.fifoMessages() {
 			groups[m.Group] = append(groups[m.Group], m.Body)
 		}
 		got := slices.SortedFunc(maps.Values(groups), slices.Compare)
@@ -196,7 +196,7 @@ func TestSenderGivesEachTenantsKeyItsOwnGroup(t *testing.T) {
 
 // Outbox messages are sent after the side effect has happened, so customer-supplied text such as a name must not cause
 // SQS to reject them.
-func TestSenderTakesTextsThatCustomersChoose(t *testing.T) {
+func TestSenderAcceptsCustomerSuppliedText(t *testing.T) {
 	t.Parallel()
 	inFIFO(t, func(t *testing.T, h *harness) {
 		long := strings.Repeat("g", 200)
@@ -210,7 +210,7 @@ func TestSenderTakesTextsThatCustomersChoose(t *testing.T) {
 			}
 		}
 		groups := map[string][]string{}
-		for _, m := range h.inFIFO() {
+		for _, m := range h.fifoMessages() {
 			groups[m.Group] = append(groups[m.Group], m.Body)
 		}
 		got := slices.SortedFunc(maps.Values(groups), slices.Compare)
@@ -221,7 +221,7 @@ func TestSenderTakesTextsThatCustomersChoose(t *testing.T) {
 }
 
 // Package outbox omits a Sender's error text from logs unless the error opts in by implementing slog.LogValuer.
-func TestSendersAdviceMayBeLogged(t *testing.T) {
+func TestSenderErrorTextIsLoggable(t *testing.T) {
 	t.Parallel()
 	inFIFO(t, func(t *testing.T, h *harness) {
 		err := h.sender().Send(t.Context(), outboxBatch(outboxMessage(h.queue+"-missing", 0)))
@@ -231,7 +231,7 @@ func TestSendersAdviceMayBeLogged(t *testing.T) {
 	})
 }
 
-func TestSenderChecksBeforeItSends(t *testing.T) {
+func TestSenderValidatesAllMessagesBeforeSending(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, nil)
 	s := h.sender()
@@ -274,7 +274,7 @@ func TestSenderChecksBeforeItSends(t *testing.T) {
 	}
 }
 
-func TestSenderSaysWhatToDo(t *testing.T) {
+func TestSenderExplainsConfigurationErrors(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
 		small := h.makeQueue("small", map[string]string{"MaximumMessageSize": "1024"})
@@ -293,7 +293,7 @@ func TestSenderSaysWhatToDo(t *testing.T) {
 }
 
 // KMS throttling is transient, whereas an unusable KMS key is a configuration error.
-func TestSenderTellsAThrottledKeyFromOneThatIsRejected(t *testing.T) {
+func TestSenderDistinguishesKMSThrottlingFromMisconfiguration(t *testing.T) {
 	t.Parallel()
 	for code, setup := range map[string]bool{
 		"KmsThrottled": false, "KmsAccessDenied": true, "KmsDisabled": true,
@@ -311,7 +311,7 @@ func TestSenderTellsAThrottledKeyFromOneThatIsRejected(t *testing.T) {
 	}
 }
 
-func TestOutboxMessageNamesItsOperationAndLeavesRoomForFourAttributes(t *testing.T) {
+func TestOutboxMessageWithOperationAllowsFourCustomAttributes(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
 		o := outboxMessage(h.queue, 1)

@@ -39,7 +39,7 @@ func withAttributes(t *testing.T, attributes map[string]string, f func(t *testin
 	synctest.Test(t, func(t *testing.T) { f(t, newHarness(t, attributes)) })
 }
 
-func TestCheckIsContentWithAGoodQueue(t *testing.T) {
+func TestCheckAcceptsValidQueue(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		if err := h.open(adapter.Config{}).Check(t.Context()); err != nil {
 			t.Error(err)
@@ -50,7 +50,7 @@ func TestCheckIsContentWithAGoodQueue(t *testing.T) {
 	})
 }
 
-func TestCheckOfAMissingQueue(t *testing.T) {
+func TestCheckReportsMissingQueue(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.queue = strings.Replace(h.queue, "work", "miss", 1)
 		wantError(t, h.open(adapter.Config{}).Check(t.Context()), true,
@@ -58,7 +58,7 @@ func TestCheckOfAMissingQueue(t *testing.T) {
 	})
 }
 
-func TestCheckOfAMissingDeadLetterQueue(t *testing.T) {
+func TestCheckReportsMissingDeadLetterQueue(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		err := h.open(adapter.Config{DeadLetterURL: h.dead + "-missing"}).Check(t.Context())
 		wantError(t, err, true, "dead-letter queue of work", "work-dead-missing", "does not exist")
@@ -74,7 +74,7 @@ func TestCheckOfAMissingDeadLetterQueue(t *testing.T) {
 	})
 }
 
-func TestCheckOfAShortVisibility(t *testing.T) {
+func TestCheckRejectsShortVisibilityTimeout(t *testing.T) {
 	withAttributes(t, map[string]string{"VisibilityTimeout": "2"}, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		wantError(t, s.Check(t.Context()), true,
@@ -88,7 +88,7 @@ func TestCheckOfAShortVisibility(t *testing.T) {
 	})
 }
 
-func TestCheckWarnsWithoutDeadLetters(t *testing.T) {
+func TestCheckWarnsIfQueueHasNoDeadLetterQueue(t *testing.T) {
 	withAttributes(t, map[string]string{"RedrivePolicy": ""}, func(t *testing.T, h *harness) {
 		if err := h.open(adapter.Config{}).Check(t.Context()); err != nil {
 			t.Error(err)
@@ -109,7 +109,7 @@ func TestCheckWarnsWithoutDeadLetters(t *testing.T) {
 	})
 }
 
-func TestCheckReadsTheReceiveLimitAgainAfterAMinute(t *testing.T) {
+func TestCheckRefreshesReceiveLimitAfterOneMinute(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.setReceiveLimit(3)
 		if got := h.open(adapter.Config{}).Describe().MaxReceives; got != 0 {
@@ -153,7 +153,7 @@ func (h *harness) openAt(url string) *adapter.Source {
 }
 
 // Errors that only an operator can fix wrap ErrMisconfigured and explain the fix. Transient errors do not.
-func TestCheckTellsWhatAnOperatorMustFix(t *testing.T) {
+func TestCheckDistinguishesMisconfigurationFromTransientErrors(t *testing.T) {
 	for code, want := range map[string]string{
 		"AccessDeniedException":          "allow sqs:ReceiveMessage",
 		"AccessDenied":                   "sqs:GetQueueAttributes on the dead-letter queue",
@@ -188,7 +188,7 @@ func TestCheckTellsWhatAnOperatorMustFix(t *testing.T) {
 	}
 }
 
-func TestTheQueueIsAskedOnce(t *testing.T) {
+func TestQueueAttributesAreCached(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		h.server.ResetCalls()
@@ -208,7 +208,7 @@ func TestTheQueueIsAskedOnce(t *testing.T) {
 	})
 }
 
-func TestACallWithoutAResponseEnds(t *testing.T) {
+func TestUnansweredGetQueueAttributesTimesOut(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		remove := h.server.Inject(awstest.Delay("GetQueueAttributes", 24*time.Hour, 0))
@@ -222,7 +222,7 @@ func TestACallWithoutAResponseEnds(t *testing.T) {
 	})
 }
 
-func TestMaxRedeliveryIsTheLongerRetention(t *testing.T) {
+func TestMaxRedeliveryAgeUsesLongerRetentionPeriod(t *testing.T) {
 	const days = 24 * time.Hour
 	for _, c := range []struct {
 		queue, dead string
@@ -252,7 +252,7 @@ func TestMaxRedeliveryIsTheLongerRetention(t *testing.T) {
 
 // If access to the dead-letter queue's attributes is denied, the source assumes the maximum retention period, because
 // an underestimate would allow late duplicates to run.
-func TestADeadLetterQueueThatMayNotBeRead(t *testing.T) {
+func TestMaxRetentionIsAssumedForUnreadableDeadLetterQueue(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		deny := awstest.FailBefore("", http.StatusForbidden, "AccessDeniedException")
 		deny.Match = func(c awstest.Call) bool { return bytes.Contains(c.Body, []byte("work-dead")) }
@@ -267,13 +267,13 @@ func TestADeadLetterQueueThatMayNotBeRead(t *testing.T) {
 	})
 }
 
-// responding is an HTTP client that rewrites response bodies.
-type responding struct {
+// rewritingClient is an HTTP client that rewrites response bodies.
+type rewritingClient struct {
 	base   *http.Client
 	change func(body string) string
 }
 
-func (a responding) Do(r *http.Request) (*http.Response, error) {
+func (a rewritingClient) Do(r *http.Request) (*http.Response, error) {
 	resp, err := a.base.Do(r)
 	if err != nil {
 		return nil, err
@@ -287,15 +287,15 @@ func (a responding) Do(r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-func (h *harness) respond(change func(body string) string) {
+func (h *harness) rewriteResponses(change func(body string) string) {
 	h.client = sqs.New(h.client.Options(), func(o *sqs.Options) {
-		o.HTTPClient = responding{h.server.Client(), change}
+		o.HTTPClient = rewritingClient{h.server.Client(), change}
 	})
 }
 
-func TestAServerThatSaysLittle(t *testing.T) {
+func TestMissingQueueAttributesFallBackToDefaults(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		h.respond(func(body string) string {
+		h.rewriteResponses(func(body string) string {
 			for _, name := range []string{"VisibilityTimeout", "MessageRetentionPeriod", "MaximumMessageSize"} {
 				body = strings.ReplaceAll(body, `"`+name+`"`, `"X`+name+`"`)
 			}
@@ -314,10 +314,10 @@ func TestAServerThatSaysLittle(t *testing.T) {
 	})
 }
 
-func TestARedrivePolicyThatCannotBeRead(t *testing.T) {
+func TestMalformedRedrivePolicyRequiresDeadLetterURL(t *testing.T) {
 	for _, policy := range []string{`{\"deadLetterTargetArn\":\"work-dead\"}`, `{`} {
 		inBubble(t, func(t *testing.T, h *harness) {
-			h.respond(func(body string) string {
+			h.rewriteResponses(func(body string) string {
 				i := strings.Index(body, `"RedrivePolicy":"`)
 				if i < 0 {
 					return body
@@ -334,7 +334,7 @@ func TestARedrivePolicyThatCannotBeRead(t *testing.T) {
 	}
 }
 
-func TestCheckWithoutCredentials(t *testing.T) {
+func TestCheckReportsMissingCredentials(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.client = sqs.New(h.client.Options(), func(o *sqs.Options) {
 			o.Credentials = aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {

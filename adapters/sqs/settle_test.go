@@ -28,13 +28,13 @@ func size(c awstest.Call) int {
 
 func handle(entry map[string]any) string { return fmt.Sprint(entry["ReceiptHandle"]) }
 
-// gathered runs f while a slow delete is in flight, so that the acks made by f are batched together.
-func (h *harness) gathered(s *adapter.Source, f func()) {
+// withBatchedAcks runs f while a slow delete is in flight, so that the acks made by f are batched together.
+func (h *harness) withBatchedAcks(s *adapter.Source, f func()) {
 	h.t.Helper()
 	h.send("first")
 	m := h.take(s, 1)[0]
 	h.server.Inject(awstest.Delay("DeleteMessageBatch", 150*time.Millisecond, 0).Once())
-	wait := during(func() {
+	wait := runAsync(func() {
 		if err := s.Ack(h.t.Context(), m); err != nil {
 			h.t.Errorf("ack: %v", err)
 		}
@@ -48,10 +48,10 @@ func (h *harness) gathered(s *adapter.Source, f func()) {
 // A batch delete can return status 200 even though one of its entries failed.
 // Reported elsewhere: failed entries of a batch delete went unnoticed behind status 200.
 // https://github.com/bbc/sqs-consumer/issues/193
-func TestOnlyTheFailedEntryIsSentAgain(t *testing.T) {
+func TestOnlyFailedBatchEntryIsRetried(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
-		h.gathered(s, func() {
+		h.withBatchedAcks(s, func() {
 			for i := range 10 {
 				h.send(fmt.Sprint("secret body ", i))
 			}
@@ -90,7 +90,7 @@ func TestOnlyTheFailedEntryIsSentAgain(t *testing.T) {
 	})
 }
 
-func TestSendersFaultIsNotSentAgain(t *testing.T) {
+func TestEntryWithSenderFaultIsNotRetried(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		h.send("body")
@@ -110,7 +110,7 @@ func TestSendersFaultIsNotSentAgain(t *testing.T) {
 	})
 }
 
-func TestNothingIsSentForEver(t *testing.T) {
+func TestAckRetriesAreBounded(t *testing.T) {
 	for _, f := range []awstest.Fault{
 		awstest.FailEntries("DeleteMessageBatch", false, 0),
 		awstest.FailBefore("DeleteMessageBatch", http.StatusServiceUnavailable, "ServiceUnavailable"),
@@ -134,7 +134,7 @@ func TestNothingIsSentForEver(t *testing.T) {
 }
 
 // If an entire batch request fails, the source keeps retrying after the SDK has exhausted its own attempts.
-func TestWholeCallIsRepeated(t *testing.T) {
+func TestFailedBatchRequestIsRetried(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		h.send("body")
@@ -152,10 +152,10 @@ func TestWholeCallIsRepeated(t *testing.T) {
 // Two deliveries of the same message are deleted in a single batch, along with eight other messages.
 // Reported elsewhere: a repeated message id made AWS reject a whole batch delete.
 // https://github.com/awspring/spring-cloud-aws/pull/1654
-func TestOneMessageTwiceInABatch(t *testing.T) {
+func TestDuplicateDeliveriesGetDistinctBatchEntryIDs(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
-		h.gathered(s, func() {
+		h.withBatchedAcks(s, func() {
 			h.sendMany(1)
 			msgs := h.take(s, 1)
 			elapse(31 * time.Second)
@@ -167,7 +167,7 @@ func TestOneMessageTwiceInABatch(t *testing.T) {
 			h.server.Inject(awstest.Delay("DeleteMessageBatch", 150*time.Millisecond, 0).Once())
 			h.send("opener")
 			opener := h.take(s, 1)[0]
-			wait := during(func() { _ = s.Ack(t.Context(), opener) })
+			wait := runAsync(func() { _ = s.Ack(t.Context(), opener) })
 			synctest.Wait()
 			h.server.ResetCalls()
 			err := errors.Join(each(msgs, func(m *queue.Message) error { return s.Ack(t.Context(), m) })...)
@@ -188,10 +188,10 @@ func TestOneMessageTwiceInABatch(t *testing.T) {
 }
 
 // When a batch entry fails, the error is returned only for the corresponding message.
-func TestFailuresMapBack(t *testing.T) {
+func TestBatchEntryErrorsAreReportedPerMessage(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
-		h.gathered(s, func() {
+		h.withBatchedAcks(s, func() {
 			h.sendMany(9)
 			msgs := h.take(s, 9)
 			f := awstest.FailEntries("DeleteMessageBatch", true, 2, 7)
@@ -214,9 +214,9 @@ func TestFailuresMapBack(t *testing.T) {
 	})
 }
 
-func TestSingleAckWaitsForNothing(t *testing.T) {
+func TestSingleAckIsSentImmediately(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		s := h.open(adapter.Config{}).Gathering(time.Hour)
+		s := h.open(adapter.Config{}).WithBatchWindow(time.Hour)
 		h.send("body")
 		m := h.take(s, 1)[0]
 		before := time.Now()
@@ -234,7 +234,7 @@ func TestSingleAckWaitsForNothing(t *testing.T) {
 
 // While one batch is in flight, the next one accumulates entries until it is full, the first batch completes, or the
 // maximum wait elapses.
-func TestGathering(t *testing.T) {
+func TestAcksAreBatchedWhileDeleteIsInFlight(t *testing.T) {
 	for _, c := range []struct {
 		name                string
 		n                   int
@@ -246,11 +246,11 @@ func TestGathering(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
-				s := h.open(adapter.Config{}).Gathering(c.gather)
+				s := h.open(adapter.Config{}).WithBatchWindow(c.gather)
 				h.sendMany(c.n + 1)
 				msgs := h.take(s, c.n+1)
 				h.server.Inject(awstest.Delay("DeleteMessageBatch", c.first, 0).Once())
-				wait := during(func() { _ = s.Ack(t.Context(), msgs[0]) })
+				wait := runAsync(func() { _ = s.Ack(t.Context(), msgs[0]) })
 				synctest.Wait()
 				before := time.Now()
 				err := errors.Join(each(msgs[1:], func(m *queue.Message) error { return s.Ack(t.Context(), m) })...)
@@ -290,13 +290,13 @@ func TestLateExtensionDoesNotOvertakeTheNack(t *testing.T) {
 	})
 }
 
-func TestExtensionIsWithdrawnWhileItGathers(t *testing.T) {
+func TestCanceledExtensionIsRemovedFromPendingBatch(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		h.sendMany(2)
 		msgs := h.take(s, 2)
 		h.server.Inject(awstest.Delay("ChangeMessageVisibilityBatch", 150*time.Millisecond, 0).Once())
-		wait := during(func() { _ = s.Extend(t.Context(), msgs[0]) })
+		wait := runAsync(func() { _ = s.Extend(t.Context(), msgs[0]) })
 		synctest.Wait()
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
@@ -332,7 +332,7 @@ func TestNackIsCappedAtTwelveHours(t *testing.T) {
 	}
 }
 
-func TestExpiredVisibilityIsNotHeld(t *testing.T) {
+func TestExtendAndNackFailAfterVisibilityTimeoutExpires(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		h.sendMany(2)
@@ -355,7 +355,7 @@ func TestExpiredVisibilityIsNotHeld(t *testing.T) {
 	})
 }
 
-func TestMessageOfAnotherSourceIsRejected(t *testing.T) {
+func TestAckRejectsMessageFromAnotherSource(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s, other := h.open(adapter.Config{}), h.open(adapter.Config{})
 		h.send("body")
@@ -370,13 +370,13 @@ func TestMessageOfAnotherSourceIsRejected(t *testing.T) {
 
 // If a server rejects a whole batch because of one invalid receipt handle, the other messages must not be reported as
 // no longer held.
-func TestRejectedBatchIsSentSingly(t *testing.T) {
+func TestRejectedBatchIsRetriedOneEntryAtATime(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})
 		h.sendMany(7)
 		msgs := h.take(s, 7)
 		h.server.Inject(awstest.Delay("ChangeMessageVisibilityBatch", 150*time.Millisecond, 0).Once())
-		wait := during(func() { _ = s.Extend(t.Context(), msgs[6]) })
+		wait := runAsync(func() { _ = s.Extend(t.Context(), msgs[6]) })
 		synctest.Wait()
 		msgs = msgs[:6]
 		var rejected atomic.Int32

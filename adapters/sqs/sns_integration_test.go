@@ -86,9 +86,9 @@ func attributesOf(m *queue.Message) string {
 
 // A third-party SNS server delivers one message raw to one queue and in a notification envelope to another. Both must
 // decode to the same body and attributes.
-func TestServerRawAndNotificationAreTheSame(t *testing.T) {
+func TestServerRawAndWrappedSNSMessagesDecodeIdentically(t *testing.T) {
 	t.Parallel()
-	wrapped, raw := onServer(t), onServer(t)
+	wrapped, raw := newServerHarness(t), newServerHarness(t)
 	topic := sns(t, "CreateTopic", url.Values{"Name": {queueNameOf(wrapped.queue)}}).Topic
 	wrapped.subscribe(topic, false)
 	raw.subscribe(topic, true)
@@ -116,9 +116,9 @@ func TestServerRawAndNotificationAreTheSame(t *testing.T) {
 }
 
 // If Config.Envelope is not set, an SNS notification has no key, and its Hint suggests using sqs.SNS.
-func TestServerEnvelopesOff(t *testing.T) {
+func TestServerSNSMessageGetsHintIfEnvelopeIsNotConfigured(t *testing.T) {
 	t.Parallel()
-	h := onServer(t)
+	h := newServerHarness(t)
 	topic := sns(t, "CreateTopic", url.Values{"Name": {queueNameOf(h.queue)}}).Topic
 	h.subscribe(topic, false)
 	publish(t, topic, `{"amount":1}`, values{queue.DefaultKeyAttribute: value("String", "key-1")})

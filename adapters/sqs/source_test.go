@@ -55,7 +55,7 @@ func TestQueueNeedsCredentials(t *testing.T) {
 
 // Outside EC2, a request to the instance metadata service takes seconds to fail, so it is skipped when the endpoint is
 // a local server.
-func TestQueueAsksNoMetadataServiceBesideALocalServer(t *testing.T) {
+func TestQueueSkipsMetadataServiceForLocalEndpoint(t *testing.T) {
 	endpoint, queue := listen(t)
 	var asked atomic.Int32
 	metadata := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -76,13 +76,13 @@ func TestQueueAsksNoMetadataServiceBesideALocalServer(t *testing.T) {
 	}
 }
 
-func TestQueueNeedsAProfileThatExists(t *testing.T) {
+func TestQueueReportsMissingAWSProfile(t *testing.T) {
 	basetest.SetIsolatedAWSEnv(t, map[string]string{"AWS_PROFILE": "missing"})
 	err := adapter.Queue(goodURL).Check(t.Context())
 	wantError(t, err, true, "work", "cannot load the AWS configuration", "missing")
 }
 
-func TestQueueChecksTheQueue(t *testing.T) {
+func TestQueueCheckUsesEndpointFromEnvironment(t *testing.T) {
 	endpoint, queue := listen(t)
 	for _, name := range []string{"AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_SQS"} {
 		basetest.SetIsolatedAWSEnv(t, map[string]string{
@@ -102,7 +102,7 @@ func TestQueueChecksTheQueue(t *testing.T) {
 	}
 }
 
-func TestQueueTakesTheRegionOfTheURL(t *testing.T) {
+func TestQueueInfersRegionFromURL(t *testing.T) {
 	endpoint, _ := listen(t)
 	keys := map[string]string{
 		"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
@@ -118,7 +118,7 @@ func TestQueueTakesTheRegionOfTheURL(t *testing.T) {
 	wantError(t, err, true, "in region eu-central-1")
 }
 
-func TestQueueWithSettings(t *testing.T) {
+func TestQueueAppliesConfig(t *testing.T) {
 	endpoint, queue := listen(t)
 	basetest.SetIsolatedAWSEnv(t, map[string]string{
 		"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
@@ -145,7 +145,7 @@ func TestQueueWithSettings(t *testing.T) {
 }
 
 // Shutting down a worker during startup must not be reported as a configuration error.
-func TestQueueThatIsCanceledDoesNotBlameTheCredentials(t *testing.T) {
+func TestCanceledCheckIsNotReportedAsCredentialsError(t *testing.T) {
 	t.Setenv("AWS_ACCESS_KEY_ID", "test")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "test")
 	t.Setenv("AWS_REGION", "us-east-1")
@@ -161,7 +161,7 @@ func TestQueueThatIsCanceledDoesNotBlameTheCredentials(t *testing.T) {
 
 // A consumer derives the reconcile group for its records from Describe, which it calls before the source has loaded the
 // AWS configuration.
-func TestQueueKnowsItsCapabilitiesBeforeItIsUsed(t *testing.T) {
+func TestQueueNameIsAvailableBeforeFirstUse(t *testing.T) {
 	basetest.SetIsolatedAWSEnv(t, nil)
 	for url, want := range map[string]string{
 		goodURL:           "the queue work of the account 000000000000",
@@ -180,7 +180,7 @@ func TestQueueKnowsItsCapabilitiesBeforeItIsUsed(t *testing.T) {
 	}
 }
 
-func TestQueueReceivesWithoutACheck(t *testing.T) {
+func TestQueueReceivesWithoutPriorCheck(t *testing.T) {
 	endpoint, url := listen(t)
 	basetest.SetIsolatedAWSEnv(t, map[string]string{
 		"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",

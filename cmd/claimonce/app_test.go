@@ -16,11 +16,11 @@ import (
 )
 
 // An invalid command explains what to do instead and leaves the records unchanged.
-func TestMistakesAreExplained(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		h.leave("lost", true, errReset)
-		h.leave("done", true, nil)
-		h.leave("declined", true, errDeclined)
+func TestInvalidCommandsPrintHelpfulErrors(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.seed("lost", true, errReset)
+		h.seed("done", true, nil)
+		h.seed("declined", true, errDeclined)
 		h.input = `{"id":"re_91"` // truncated JSON for --result
 		for _, c := range []struct {
 			line string
@@ -79,19 +79,19 @@ func TestMistakesAreExplained(t *testing.T) {
 }
 
 // A decision is refused if it cannot be written to an audit trail.
-func TestNoDecisionWithoutATrail(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		h.leave("lost", true, errReset)
+func TestDecisionRequiresAuditTrail(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.seed("lost", true, errReset)
 		const line = "resolve lost -o refund -t acme --skip-steps --reason paid --yes"
-		h.does(line+" --audit-table none", exitFailed)
+		h.exec(line+" --audit-table none", exitFailed)
 		h.wantState(keyOf("lost"), store.StateUnknown)
 		delete(h.env, "XDG_STATE_HOME")
-		if out := h.does(line, exitFailed); !strings.Contains(out, "--audit-table") {
+		if out := h.exec(line, exitFailed); !strings.Contains(out, "--audit-table") {
 			t.Errorf("got %q, want it to mention --audit-table", out)
 		}
 		h.wantState(keyOf("lost"), store.StateUnknown)
-		h.does("table create --audit-table trail", 0)
-		h.does(line+" --audit-table trail", 0)
+		h.exec("table create --audit-table trail", 0)
+		h.exec(line+" --audit-table trail", 0)
 		items := h.server.Items("trail")
 		if len(items) != 5 || !strings.Contains(items[0]["entry"].(string), `"operator":"ann"`) {
 			t.Errorf("got audit items %v, want ann's intent with one copy and the outcome with two copies", items)
@@ -101,29 +101,29 @@ func TestNoDecisionWithoutATrail(t *testing.T) {
 
 // Shell completion suggests the keys of operations that need attention, as well as flag values.
 func TestShellCompletesKeys(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		h.leave("lost", true, errReset)
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.seed("lost", true, errReset)
 		for line, want := range map[string]string{
 			"__complete inspect 4": "4:acme6:refundlost\n", "__complete list --state un": "unknown\n",
 			"__complete redrive --only att": "attempts_exhausted\n", "completion bash": "bash completion",
 		} {
-			if out := h.does(line, 0); !strings.Contains(out, want) {
+			if out := h.exec(line, 0); !strings.Contains(out, want) {
 				t.Errorf("%s: got %.200q, want %q", line, out, want)
 			}
 		}
 	})
 }
 
-func TestOnlyKeyedFingerprintsLeaveTheStore(t *testing.T) {
+func TestFingerprintsAreShownOnlyIfKeyedWithSecret(t *testing.T) {
 	for _, secret := range [][]byte{nil, []byte("0123456789abcdef")} {
 		dir := t.TempDir()
-		onCall(t, func(t *testing.T, h *harness) {
+		withCLI(t, func(t *testing.T, h *harness) {
 			h.secret = secret
-			h.leave("k", true, errReset)
-			h.does("resolve k -o refund -t acme --skip-steps --reason paid --yes --audit-file "+
+			h.seed("k", true, errReset)
+			h.exec("resolve k -o refund -t acme --skip-steps --reason paid --yes --audit-file "+
 				filepath.Join(dir, "trail"), 0)
-			h.does("export --result "+filepath.Join(dir, "all.jsonl"), 0)
-			outputs := []string{h.does("inspect k -o refund -t acme", 0), h.does("list --state completed --json", 0)}
+			h.exec("export --result "+filepath.Join(dir, "all.jsonl"), 0)
+			outputs := []string{h.exec("inspect k -o refund -t acme", 0), h.exec("list --state completed --json", 0)}
 			for _, name := range []string{"trail", "all.jsonl"} {
 				data, err := os.ReadFile(filepath.Join(dir, name))
 				if err != nil {
@@ -141,11 +141,11 @@ func TestOnlyKeyedFingerprintsLeaveTheStore(t *testing.T) {
 	}
 }
 
-func TestAPasswordNeedsTLS(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestSASLRequiresTLSForRemoteBrokers(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		const args = " -o refund --topic t --dead-letters d --sasl-user ann --brokers localhost,192.0.2.1:9092"
 		for _, command := range []string{"doctor", "redrive"} {
-			if out := h.does(command+args, exitUsage); !strings.Contains(out, "--tls") {
+			if out := h.exec(command+args, exitUsage); !strings.Contains(out, "--tls") {
 				t.Errorf("%s: got %q, want it to mention --tls", command, out)
 			}
 		}
@@ -161,7 +161,7 @@ func TestAPasswordNeedsTLS(t *testing.T) {
 	}
 }
 
-func TestALocalBrokerCannotRedirectThePassword(t *testing.T) {
+func TestSASLClientRefusesToDialRemoteBrokerWithoutTLS(t *testing.T) {
 	client, err := (&queueflags.KafkaFlags{Brokers: []string{"localhost"}, User: "ann", Password: "secret"}).NewClient()
 	if err != nil {
 		t.Fatal(err)

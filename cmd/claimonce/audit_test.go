@@ -18,7 +18,7 @@ import (
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
-func (h *harness) poseAsAWS(request *http.Request) (*http.Response, error) {
+func (h *harness) simulateAWS(request *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	switch {
 	case h.denied != "" && strings.Contains(request.URL.Host+request.Header.Get("X-Amz-Target"), h.denied):
@@ -31,36 +31,36 @@ func (h *harness) poseAsAWS(request *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func TestEveryChangeIsAuditedFirst(t *testing.T) {
+func TestAuditEntryIsWrittenBeforeEveryChange(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "all.jsonl")
 	for command, args := range map[string]string{
 		"resolve": "lost -o refund -t acme --skip-steps --yes",
 		"redrive": "-o refund -t acme --queue refunds --yes",
 		"purge":   "--yes", "export": "--result --remove " + file,
 	} {
-		onCall(t, func(t *testing.T, h *harness) {
-			h.leave("expired", false, nil)
+		withCLI(t, func(t *testing.T, h *harness) {
+			h.seed("expired", false, nil)
 			time.Sleep(60 * 24 * time.Hour)
-			h.leave("lost", true, errReset)
-			s := openShop(h)
+			h.seed("lost", true, errReset)
+			s := newRefundApp(h)
 			s.down = true
 			s.send("order-1")
 			s.work(5 * time.Minute)
-			h.does("table create --audit-table trail", 0)
+			h.exec("table create --audit-table trail", 0)
 			h.arn = "arn:aws:sts::123456789012:assumed-role/operator/mallory"
 			state := func() []any { return []any{h.server.Items("claimonce"), len(h.server.Messages("refunds"))} }
 			line, before := command+" "+args+" --reason why --by auditor", state()
 
-			h.does(line, exitUsage)
+			h.exec(line, exitUsage)
 			line += " --audit-table trail"
 			for _, h.denied = range []string{"sts.", "BatchWriteItem"} {
-				h.does(line, exitFailed)
+				h.exec(line, exitFailed)
 			}
 			if diff := testdiff.Diff(state(), before); diff != "" {
 				t.Errorf("%s acted without an audit entry %s", command, diff)
 			}
 			h.denied = ""
-			if h.does(line, 0); reflect.DeepEqual(before, state()) {
+			if h.exec(line, 0); reflect.DeepEqual(before, state()) {
 				t.Errorf("%s changed nothing", command)
 			}
 			h.wantOneIntent(command)
@@ -86,10 +86,10 @@ func (h *harness) wantOneIntent(command string) {
 	}
 }
 
-func TestDecisionsGoToAFileWithoutAnAuditTable(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		h.leave("k", true, errReset)
-		h.does("resolve k -o refund -t acme --skip-steps --reason paid --yes", 0)
+func TestDecisionsAreLoggedToFileIfNoAuditTableIsSet(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.seed("k", true, errReset)
+		h.exec("resolve k -o refund -t acme --skip-steps --reason paid --yes", 0)
 		trail, err := os.ReadFile(filepath.Join(h.env["XDG_STATE_HOME"], "claimonce", "audit.jsonl"))
 		if err != nil {
 			t.Fatal(err)
@@ -113,7 +113,7 @@ func TestDecisionsGoToAFileWithoutAnAuditTable(t *testing.T) {
 	})
 }
 
-func TestAWorkersEntryNeverLooksLikeADecision(t *testing.T) {
+func TestWorkerAuditEntryCannotImpersonateOperator(t *testing.T) {
 	t.Parallel()
 	const forged = "allow-retry  by ann:  asked the bank"
 	for _, c := range []struct {

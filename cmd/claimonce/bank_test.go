@@ -24,7 +24,7 @@ import (
 // A bank is a fixture with a fake payment provider and a worker that pays each refund in a single consumer.Call. The
 // provider does not deduplicate by key, so only claimonce's records prevent a double payment.
 type bank struct {
-	*shop
+	*refundApp
 
 	recovery  dedupe.Recovery
 	responses []error  // responses to upcoming requests; the last one repeats
@@ -35,10 +35,10 @@ type bank struct {
 // withBank runs f with a new bank fixture, in which commands use the operation "refund" and the tenant "acme".
 func withBank(t *testing.T, f func(t *testing.T, b *bank)) {
 	t.Helper()
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		h.env["CLAIMONCE_OPERATION"] = "refund"
 		h.tenant = "acme"
-		b := &bank{shop: openShop(h), recovery: dedupe.AtMostOnce()}
+		b := &bank{refundApp: newRefundApp(h), recovery: dedupe.AtMostOnce()}
 		b.change = b.configure
 		f(t, b)
 	})
@@ -75,7 +75,7 @@ func (b *bank) enqueue(id string, cents int) {
 func (b *bank) drain(responses ...error) {
 	b.t.Helper()
 	b.responses = responses
-	b.emptiesTheQueue()
+	b.drainQueue()
 }
 
 func (b *bank) order(id string, cents int, responses ...error) {
@@ -88,13 +88,13 @@ func (b *bank) order(id string, cents int, responses ...error) {
 // succeeding.
 func (b *bank) redriveAll(wantCode int) string {
 	b.t.Helper()
-	out := b.does("redrive --queue refunds --invalid --yes", wantCode)
+	out := b.exec("redrive --queue refunds --invalid --yes", wantCode)
 	b.drain()
 	return out
 }
 
-// lose deletes a record, to simulate restoring a backup that was taken before the record existed.
-func (b *bank) lose(id string) {
+// loseRecord deletes a record, to simulate restoring a backup that was taken before the record existed.
+func (b *bank) loseRecord(id string) {
 	_, err := dynamodb.NewFromConfig(b.aws()).DeleteItem(b.t.Context(), &dynamodb.DeleteItemInput{
 		TableName: new("claimonce"),
 		Key:       map[string]types.AttributeValue{"id": &types.AttributeValueMemberS{Value: keyOf(id).StoreID()}},

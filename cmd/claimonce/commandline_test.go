@@ -22,9 +22,9 @@ import (
 
 // If a suggested command omitted the table or queue flags, pasting it would read, or even create, the wrong table and
 // still report success.
-func TestPrintedCommandsKeepTheFlagsThatChoseTheTableAndTheQueue(t *testing.T) {
+func TestSuggestedCommandsIncludeTableAndQueueFlags(t *testing.T) {
 	t.Run("worker startup", func(t *testing.T) {
-		onCall(t, func(t *testing.T, h *harness) {
+		withCLI(t, func(t *testing.T, h *harness) {
 			var log basetest.SyncBuffer
 			table, err := dynamo.New(dynamodb.NewFromConfig(h.aws()), "app", dynamo.Config{})
 			basetest.Must(t, err)
@@ -35,13 +35,13 @@ func TestPrintedCommandsKeepTheFlagsThatChoseTheTableAndTheQueue(t *testing.T) {
 			wantCommandsWith(t, log.String(), "--table app")
 		})
 	})
-	t.Run("CLI output", func(t *testing.T) { onCall(t, checkCommandsInOutput) })
+	t.Run("CLI output", func(t *testing.T) { withCLI(t, checkCommandsInOutput) })
 
 	// The subtests above cannot trigger every message, so scan the source for commands that are hard-coded instead of
 	// being built from the current flags.
 	t.Run("hard-coded strings", func(t *testing.T) {
 		basetest.SkipIfShort(t)
-		for file, text := range fixedTexts(t) {
+		for file, text := range hardCodedStrings(t) {
 			for _, command := range printedCommands(text) {
 				// The PostgreSQL store prints a placeholder, because it is given only a connection pool and the real
 				// URL could contain a password.
@@ -61,11 +61,11 @@ func checkCommandsInOutput(t *testing.T, h *harness) {
 			wantCommandsWith(t, stdout+stderr, flags)
 		}
 	}
-	newWard(h).open()
+	newSQSEnv(h).open()
 	h.createTableWithoutIndex("app")
 	check(table, "table check", "table create", "list", "decisions", "inspect", "doctor -o refund --queue refunds")
 
-	h.does("table create --apply"+table, exitOK)
+	h.exec("table create --apply"+table, exitOK)
 	client := awssqs.NewFromConfig(h.aws())
 	parked, err := client.CreateQueue(t.Context(), &awssqs.CreateQueueInput{QueueName: new("parked")})
 	basetest.Must(t, err)
@@ -75,7 +75,7 @@ func checkCommandsInOutput(t *testing.T, h *harness) {
 
 	h.store, err = dynamo.New(dynamodb.NewFromConfig(h.aws()), "app", dynamo.Config{})
 	basetest.Must(t, err)
-	h.leave("lost", true, errReset)
+	h.seed("lost", true, errReset)
 	h.input = "lost\nnew\n"
 	const scope = " -o refund -t acme"
 	check(table, "list", "doctor --queue refunds"+scope, "inspect lost"+scope, "inspect hash:0", "table activate",
@@ -110,9 +110,9 @@ func printedCommands(text string) (commands []string) {
 	return commands
 }
 
-// fixedTexts returns the console's HTML templates and the string literals in the library and the CLI, keyed by file
+// hardCodedStrings returns the console's HTML templates and the string literals in the library and the CLI, keyed by file
 // name.
-func fixedTexts(t *testing.T) map[string]string {
+func hardCodedStrings(t *testing.T) map[string]string {
 	t.Helper()
 	texts := map[string]string{}
 	repository := os.DirFS("../..")

@@ -33,7 +33,7 @@ const (
 
 func checkStatements(t *testing.T, cases []statementCase) {
 	t.Helper()
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		pairs := []string{"<list>", h.file("keys.txt", "a\nb\nc\n")}
 		pairs = append(pairs, "<charge>", h.runStep("charge", "a", "ch_1", nil))
 		time.Sleep(time.Hour)
@@ -58,7 +58,7 @@ func checkStatements(t *testing.T, cases []statementCase) {
 	})
 }
 
-func TestCompareSucceedsOnlyIfItHasCheckedEverything(t *testing.T) {
+func TestCompareSucceedsOnlyIfEverythingWasChecked(t *testing.T) {
 	const (
 		twice = allPaid + "70000009,<a>,paid,\n"
 		short = headerRow + rowsBC
@@ -88,7 +88,7 @@ func TestCompareSucceedsOnlyIfItHasCheckedEverything(t *testing.T) {
 	})
 }
 
-func TestCompareRejectsAPeriodThatTheLatencyUsesUp(t *testing.T) {
+func TestCompareRejectsPeriodTooShortForMaxLatency(t *testing.T) {
 	const short = headerRow + rowsBC
 	checkStatements(t, []statementCase{
 		{"latency covers the whole period", short, nightly + " --max-latency 48h", exitRejected, "latency"},
@@ -116,7 +116,7 @@ func TestCompareReportsAPaymentThatFailedLater(t *testing.T) {
 	checkStatements(t, cases)
 }
 
-func TestCompareJudgesAllLinesOfAStepTogether(t *testing.T) {
+func TestCompareEvaluatesAllLinesForStepTogether(t *testing.T) {
 	const (
 		amounts = "id;reference;Betrag;art\n70000001;<a>;-1,00;x\n70000002;<b>;2,00-;x\n70000003;<c>;(3);x\n"
 		back    = amounts + "70000001;<a>;1,00;x\n"
@@ -144,7 +144,7 @@ func TestCompareJudgesAllLinesOfAStepTogether(t *testing.T) {
 	})
 }
 
-func TestCompareReadsShortKeys(t *testing.T) {
+func TestCompareMatchesTruncatedKeys(t *testing.T) {
 	const short = headerRow + "70000001,<a20>,paid,\n70000002,<b30>,paid,\n70000003,<c>,paid,\n"
 	checkStatements(t, []statementCase{
 		{"nightly", short, nightly + " --id=", exitOK, ""},
@@ -154,14 +154,14 @@ func TestCompareReadsShortKeys(t *testing.T) {
 	})
 }
 
-func TestCompareDoesNotCallAnotherKindOfIDASecondPayment(t *testing.T) {
+func TestCompareDoesNotReportDifferentIDFormatAsDuplicate(t *testing.T) {
 	checkStatements(t, []statementCase{
 		{"a prefix", strings.ReplaceAll(allPaid, "\n7", "\nTRANSFER-7"), nightly, exitOK, ""},
 		{"other ids", strings.ReplaceAll(allPaid, "\n7", "\ntxn_"), nightly, exitRejected, "IDs do not"},
 	})
 }
 
-func TestCompareReadsFootersButNoFileThatWasCutShort(t *testing.T) {
+func TestCompareAcceptsFootersButRejectsTruncatedFiles(t *testing.T) {
 	const (
 		body = "\"RH\",2000/01/03,\n\"FH\",01\nCH,id,reference,status\n" +
 			"SB,70000001,<a>,paid\nSB,70000002,<b>,paid\nSB,70000003,<c>,paid\n"
@@ -194,7 +194,7 @@ func TestCompareReadsFootersButNoFileThatWasCutShort(t *testing.T) {
 
 const laterNight = statuses + " --from 2000-01-03 --to 2000-01-05"
 
-func TestCompareChecksThatPaymentsFitThePeriod(t *testing.T) {
+func TestCompareChecksThatPaymentsFallWithinPeriod(t *testing.T) {
 	const charged = headerRow + "ch_1,<charge>,paid,\n"
 	checkStatements(t, []statementCase{
 		{"an old file", allPaid, laterNight, exitRejected, "older than the period"},
@@ -210,42 +210,42 @@ func TestCompareChecksThatPaymentsFitThePeriod(t *testing.T) {
 	})
 }
 
-func TestCompareAsksForAllAttemptsUnlessAnEarlierNightSawThem(t *testing.T) {
+func TestCompareRequiresLongerPeriodIfAttemptsAreDaysApart(t *testing.T) {
 	for days, want := range map[int]int{1: exitOK, 2: exitRejected, 5: exitRejected} {
-		onCall(t, func(t *testing.T, h *harness) {
+		withCLI(t, func(t *testing.T, h *harness) {
 			time.Sleep(12 * time.Hour)
 			first := h.refund("a", "", errReset) + ",re_1\n"
 			time.Sleep(time.Duration(days) * 24 * time.Hour)
 			h.input = "reference,id\n" + first
 			const firstDay = "compare -o refund - --from 2000-01-01 --to 2000-01-02"
-			wantTexts(t, h.does(firstDay, exitOK), "do not retry it: operation refund, key a,")
-			h.does("allow-retry -o refund a --reason overlooked --yes", exitOK)
+			wantTexts(t, h.exec(firstDay, exitOK), "do not retry it: operation refund, key a,")
+			h.exec("allow-retry -o refund a --reason overlooked --yes", exitOK)
 			h.input = "reference,id\n" + h.refund("a", "re_2", nil) + ",re_2\n"
 			time.Sleep(48 * time.Hour)
 			night := fmt.Sprintf("compare -o refund - --from 2000-01-%02d --to 2000-01-%02d", days+1, days+3)
-			h.does(night, want)
+			h.exec(night, want)
 			h.input += first
-			h.does(night+" --from 2000-01-01", exitDiscrepancies)
+			h.exec(night+" --from 2000-01-01", exitDiscrepancies)
 		})
 	}
 }
 
-func TestCompareAsksForAllStatementsIfALongStepHasNoLine(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestCompareRequiresEarlierStatementsForUnmatchedMultiDayStep(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		time.Sleep(12 * time.Hour)
 		h.refund("a", "", errReset)
 		time.Sleep(4 * 24 * time.Hour)
-		h.does("allow-retry -o refund a --reason unpaid --yes", exitOK)
+		h.exec("allow-retry -o refund a --reason unpaid --yes", exitOK)
 		h.refund("a", "re_1", nil)
 		h.input = "reference,id\n" + h.refund("b", "re_2", nil) + ",re_2\n"
 		time.Sleep(4 * 24 * time.Hour)
 		const night = "compare -o refund - --from 2000-01-04 --to 2000-01-06"
-		wantTexts(t, h.does(night, exitRejected), "may be missing", "from 2000-01-01")
-		wantTexts(t, h.does(night+" --from 2000-01-01", exitDiscrepancies), "missing ")
+		wantTexts(t, h.exec(night, exitRejected), "may be missing", "from 2000-01-01")
+		wantTexts(t, h.exec(night+" --from 2000-01-01", exitDiscrepancies), "missing ")
 	})
 }
 
-func TestCompareDropsNoLineThatNamesAStep(t *testing.T) {
+func TestCompareNeverIgnoresLineThatReferencesStep(t *testing.T) {
 	const unsure = "2 paid, 1 partially paid"
 	checkStatements(t, []statementCase{
 		{
@@ -267,7 +267,7 @@ func TestCompareDropsNoLineThatNamesAStep(t *testing.T) {
 	})
 }
 
-func TestNoFlagOfCompareHidesAFailure(t *testing.T) {
+func TestCompareFlagsCannotHideFailedPayment(t *testing.T) {
 	const reverted = "id,reference,State\n1,<a>,REVERTED\n" + rowsBC
 	const ignoring = nightly + " --paid note= --ignore note=0"
 	cases := []statementCase{
@@ -284,7 +284,7 @@ func TestNoFlagOfCompareHidesAFailure(t *testing.T) {
 	checkStatements(t, cases)
 }
 
-func TestCompareMergesOnlyLinesThatAreOneBooking(t *testing.T) {
+func TestCompareMergesOnlyLinesFromSameTransaction(t *testing.T) {
 	const (
 		stages = "id,reference,status,capture id\n70000001,<a>,paid,x\n" + rowsBC
 		unsure = "a second payment or a return"

@@ -39,12 +39,12 @@ func (h *harness) file(name, text string) (path string) {
 	return path
 }
 
-func TestCompareReportsADay(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestCompareReportsDiscrepanciesInDailyStatement(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		time.Sleep(9 * time.Hour)
 		clean := "reference,id\n" + h.refund("order-1", "re_1", nil) + ",re_1\n"
 		h.input = clean
-		h.does("compare --operation refund -", exitRejected)
+		h.exec("compare --operation refund -", exitRejected)
 
 		twice := h.refund("order-2", "re_3", nil)
 		h.refund("order-6", "re_secret", nil)
@@ -54,23 +54,23 @@ func TestCompareReportsADay(t *testing.T) {
 			h.refund("order-5", "", errReset) + ",re_6\n" +
 			"0b0e8f2c-1111-4222-8333-444455556666,re_7\n,fee_1\n"
 		time.Sleep(24 * time.Hour)
-		before := h.standing()
+		before := h.snapshot()
 		const day = "compare -o refund --from 2000-01-01 --to 2000-01-02 -"
 		for _, line := range []string{day, day + " --json"} {
-			if out := h.does(line, exitDiscrepancies); strings.Contains(out, "re_secret") {
+			if out := h.exec(line, exitDiscrepancies); strings.Contains(out, "re_secret") {
 				t.Errorf("%s shows a record's provider ID without --result:\n%s", line, out)
 			}
 		}
-		h.does(day+" --result", exitDiscrepancies)
-		if h.standing() != before {
+		h.exec(day+" --result", exitDiscrepancies)
+		if h.snapshot() != before {
 			t.Error("compare modified the table")
 		}
 		h.golden("compare")
 	})
 }
 
-func TestCompareReadsABanksOverlappingExports(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestCompareHandlesOverlappingBankExports(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		const header = "\uFEFFKonto 4711\r\nBetrag;End to end;Buchung;Status\r\n"
 		first := h.refund("order-1", "", dedupe.RetryWithNewKey(errReset))
 		time.Sleep(time.Hour)
@@ -81,16 +81,16 @@ func TestCompareReadsABanksOverlappingExports(t *testing.T) {
 		tuesday := h.file("tuesday.csv", header+row("77", "cleared"))
 		line := "compare -o refund --reference End~to~end --id buchung " + monday + " " + tuesday
 		line += twoDays + " --paid Status=paid --paid status=cleared"
-		wantTexts(t, h.does(line+" --declined status=refused", exitOK), "1 line with the same id as an earlier line")
+		wantTexts(t, h.exec(line+" --declined status=refused", exitOK), "1 line with the same id as an earlier line")
 		line += " --paid status=refused"
-		if out, want := h.does(line, exitDiscrepancies), "76 (line 3 of "+monday; !strings.Contains(out, want) {
+		if out, want := h.exec(line, exitDiscrepancies), "76 (line 3 of "+monday; !strings.Contains(out, want) {
 			t.Errorf("got %s, want %q", out, want)
 		}
 	})
 }
 
 func TestCompareRejectsBadInputBeforeItScans(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		keys := " --paid id=1 --keys " + h.file("keys.txt", "order-1\n")
 		h.input = "reference,id\na,1\n"
 		h.server.ResetCalls()
@@ -112,7 +112,7 @@ func TestCompareRejectsBadInputBeforeItScans(t *testing.T) {
 			{"- --step refund --paid id=1 --keys " + h.file("bad.txt", "a\nb c\n"), "line 2", exitFailed},
 			{h.file("cut.csv", "reference,id\na1,1\na2\n"), "line 3: the row has 1 cells", exitFailed},
 		} {
-			if out := h.does("compare -o refund "+c.flags, c.code); !strings.Contains(out, c.want) {
+			if out := h.exec("compare -o refund "+c.flags, c.code); !strings.Contains(out, c.want) {
 				t.Errorf("%s: got %s, want %q", c.flags, out, c.want)
 			}
 		}
@@ -122,8 +122,8 @@ func TestCompareRejectsBadInputBeforeItScans(t *testing.T) {
 	})
 }
 
-func TestComparePrintsOnlyWhollyPaidKeysWithoutAStore(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestCompareKeysPrintsOnlyFullyPaidKeysWithoutUsingStore(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		h.server = nil
 		h.input = "reference,id,status\n"
 		book := func(tenant, id string, steps ...string) {
@@ -157,15 +157,15 @@ func TestComparePrintsOnlyWhollyPaidKeysWithoutAStore(t *testing.T) {
 	})
 }
 
-func TestCompareNeedsEveryStatusClassedToFindPaidKeys(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestCompareKeysRequiresEveryStatusToBeClassified(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		h.input = "reference,id,status\n"
 		for _, status := range []string{"paid", "Pending", "refused"} {
 			rec := store.Record{Key: dedupe.Key{Operation: "refund", ID: status}}
 			h.input += rec.DownstreamKey("refund", 0) + ",re_" + status + "," + status + "\n"
 		}
 		line := "compare -o refund --step refund - --keys " + h.file("keys.txt", "paid\nPending\nrefused\nlate\n")
-		wantTexts(t, h.does(line, exitUsage), "would count as paid")
+		wantTexts(t, h.exec(line, exitUsage), "would count as paid")
 		for flags, want := range map[string]string{
 			" --paid status=paid":                           `"status=pending" (line 3 of -), "status=refused"`,
 			" --paid status=paid --declined status=refused": `: "status=pending" (line 3 of -)` + "\n",
@@ -187,15 +187,15 @@ func TestCompareNeedsEveryStatusClassedToFindPaidKeys(t *testing.T) {
 }
 
 func TestCompareCountsTheStepsThatAreTooRecentToCheck(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		time.Sleep(time.Hour)
 		h.input = "reference,id\n" + h.refund("order-1", "re_1", nil) + ",re_1\n"
 		time.Sleep(9 * time.Hour)
 		h.refund("order-2", "re_2", nil)
 		const day = "compare -o refund --from 1999-12-31 - --to 2000-01-01T"
-		wantTexts(t, h.does(day+"10:00:00Z", exitOK), "No discrepancies, but 1 step could not be checked.")
+		wantTexts(t, h.exec(day+"10:00:00Z", exitOK), "No discrepancies, but 1 step could not be checked.")
 		time.Sleep(2 * time.Hour)
-		if out := h.does(day+"12:00:00Z", exitDiscrepancies); strings.Contains(out, "Not checked") {
+		if out := h.exec(day+"12:00:00Z", exitDiscrepancies); strings.Contains(out, "Not checked") {
 			t.Errorf("got %s, want the step reported only as missing", out)
 		}
 	})
@@ -203,8 +203,8 @@ func TestCompareCountsTheStepsThatAreTooRecentToCheck(t *testing.T) {
 
 // The release step must be passed as --compensation. Passing it as --step would make every paid key look partially
 // paid, and omitting it would hide the fact that a hold was released.
-func TestCompareTellsACompensatedKeyFromAPartiallyPaidOne(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestCompareDistinguishesCompensatedFromPartiallyPaidKeys(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		h.input = "reference,id,status\n"
 		for id, steps := range map[string]string{"paid": "hold pay", "undone": "hold release", "late": "release"} {
 			for step := range strings.FieldsSeq(steps) {
@@ -219,12 +219,12 @@ func TestCompareTellsACompensatedKeyFromAPartiallyPaidOne(t *testing.T) {
 			!strings.Contains(errs, "0 partially paid, 2 compensated, 1 not") {
 			t.Errorf("got exit %d and %q, want one paid and two compensated keys; %s", code, out, errs)
 		}
-		h.does(line+" --step release", exitFailed)
+		h.exec(line+" --step release", exitFailed)
 	})
 }
 
-func TestInconclusiveCompareNamesOnlyTheMissingFlags(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestInconclusiveCompareSuggestsOnlyMissingFlags(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		h.input = "reference,status\n" + h.refund("a", "re_1", nil) + ",paid\n"
 		time.Sleep(3 * day)
 		const classify, period = "Classify with --paid", "period with --from and --to"
@@ -232,7 +232,7 @@ func TestInconclusiveCompareNamesOnlyTheMissingFlags(t *testing.T) {
 			{"--paid status=paid", period, classify},
 			{"--from 2000-01-01 --to 2000-01-03", classify, period},
 		} {
-			out := h.does("compare -o refund --id= - "+c.flags, exitRejected)
+			out := h.exec("compare -o refund --id= - "+c.flags, exitRejected)
 			if !strings.Contains(out, c.want) || strings.Contains(out, c.unwanted) {
 				t.Errorf("%s: want %q without %q, got:\n%s", c.flags, c.want, c.unwanted, out)
 			}

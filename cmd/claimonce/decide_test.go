@@ -22,9 +22,9 @@ import (
 
 func keyOf(id string) dedupe.Key { return dedupe.Key{Tenant: "acme", Operation: "refund", ID: id} }
 
-// leave creates or updates a record by running a handler that returns the given error, which may be nil. If begin is
+// seed creates or updates a record by running a handler that returns the given error, which may be nil. If begin is
 // true, the error comes from a "charge" step, so an unclassified error leaves the outcome unknown.
-func (h *harness) leave(id string, begin bool, fails error) {
+func (h *harness) seed(id string, begin bool, fails error) {
 	h.t.Helper()
 	_, err := dedupetest.Do(h.t.Context(), h.dedupeClient(dedupe.Config{}), keyOf(id), []byte("1"),
 		func(ctx context.Context, op *dedupe.Operation) (int, error) {
@@ -43,69 +43,69 @@ var errReset = errors.New("connection reset\x1b[2J")
 
 // This test follows an on-call operator who lists, inspects and resolves operations with unknown outcomes until none
 // need attention.
-func TestAnUnknownOutcomeIsFoundUnderstoodAndResolved(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		h.leave("order-17", true, errReset)
+func TestUnknownOutcomeCanBeListedInspectedAndResolved(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.seed("order-17", true, errReset)
 		time.Sleep(20 * time.Minute)
-		h.leave("order-18", true, errReset)
-		h.leave("order-19", false, nil)
+		h.seed("order-18", true, errReset)
+		h.seed("order-19", false, nil)
 		time.Sleep(10 * time.Minute)
-		h.does("list", 0)
-		h.does("inspect 4:acme6:refundorder-17", 0)
+		h.exec("list", 0)
+		h.exec("inspect 4:acme6:refundorder-17", 0)
 		const paid = "resolve 4:acme6:refundorder-17 --step charge --provider-id re_91 --reason it's~listed"
-		h.does(paid, 0)
+		h.exec(paid, 0)
 		h.wantState(keyOf("order-17"), store.StateUnknown)
-		h.does(paid+" --yes", 0)
-		h.does("list", 0)
-		h.does("inspect 4:acme6:refundorder-17", 0)
-		h.leave("order-17", true, nil) // Simulate a redelivery.
+		h.exec(paid+" --yes", 0)
+		h.exec("list", 0)
+		h.exec("inspect 4:acme6:refundorder-17", 0)
+		h.seed("order-17", true, nil) // Simulate a redelivery.
 		h.wantState(keyOf("order-17"), store.StateCompleted)
-		h.does("allow-retry order-18 -o refund -t acme --reason not~in~its~list --yes", 0)
+		h.exec("allow-retry order-18 -o refund -t acme --reason not~in~its~list --yes", 0)
 		h.wantState(keyOf("order-18"), store.StateRetryable)
-		h.leave("order-18", true, nil) // Simulate a redelivery.
-		h.does("list", 0)
-		h.does("inspect 4:acme6:refundorder-18", 0)
+		h.seed("order-18", true, nil) // Simulate a redelivery.
+		h.exec("list", 0)
+		h.exec("inspect 4:acme6:refundorder-18", 0)
 		h.golden("night")
 	})
 }
 
-func TestDecisionsAskOnATerminal(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		h.leave("k", true, errReset)
+func TestDecisionPromptsForConfirmationOnTerminal(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.seed("k", true, errReset)
 		const line = "terminate k --verified -o refund -t acme --reason closed --apply"
-		if out := h.does(line, exitUsage); !strings.Contains(out, "--yes") {
+		if out := h.exec(line, exitUsage); !strings.Contains(out, "--yes") {
 			t.Errorf("got %q, want it to mention --yes", out)
 		}
 		h.interactive = true
 		for _, no := range []string{"", "no\n", "y\n"} {
 			h.input = no
-			h.does(line, exitRejected)
+			h.exec(line, exitRejected)
 			h.wantState(keyOf("k"), store.StateUnknown)
 		}
 		h.input = "yes\n"
-		h.does(line, 0)
+		h.exec(line, 0)
 		if rec := h.wantState(keyOf("k"), store.StateTerminated); rec.Reason != "closed" {
 			t.Errorf("got the reason %q", rec.Reason)
 		}
 	})
 }
 
-// silence is a fake stdin that blocks until its channel is closed, like a terminal waiting for input.
-type silence struct{ over <-chan struct{} }
+// blockingReader is a fake stdin that blocks until its channel is closed, like a terminal waiting for input.
+type blockingReader struct{ over <-chan struct{} }
 
-func (s silence) Read([]byte) (int, error) {
+func (s blockingReader) Read([]byte) (int, error) {
 	<-s.over
 	return 0, io.EOF
 }
 
 // A command that is interrupted at the confirmation prompt exits without changing anything.
 func TestAPromptCanBeInterrupted(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		h.leave("k", true, errReset)
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.seed("k", true, errReset)
 		h.interactive = true
 		over := make(chan struct{})
 		defer close(over)
-		h.in = silence{over}
+		h.in = blockingReader{over}
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
 		const line = "terminate k --verified -o refund -t acme --reason closed --apply"
@@ -117,17 +117,17 @@ func TestAPromptCanBeInterrupted(t *testing.T) {
 }
 
 func TestResolveCorrectsAStoredResult(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		h.leave("k", true, nil)
-		h.does("table create --audit-table trail", 0)
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.seed("k", true, nil)
+		h.exec("table create --audit-table trail", 0)
 		digest := h.wantState(keyOf("k"), store.StateCompleted).Fingerprint
 		var long strings.Builder
 		for i := range 2000 {
 			fmt.Fprint(&long, i+1)
 		}
 		for _, h.input = range []string{long.String(), "7" + long.String(), `{"id":"right"}`} {
-			h.does("resolve k -o refund -t acme --reason typo --result - --audit-table trail --yes", 0)
-			out := h.does("inspect k -o refund -t acme --result --audit-table trail", 0)
+			h.exec("resolve k -o refund -t acme --reason typo --result - --audit-table trail --yes", 0)
+			out := h.exec("inspect k -o refund -t acme --result --audit-table trail", 0)
 			for _, want := range []string{h.input, digest, "resolve  by ann:  typo"} {
 				if !strings.Contains(out, want) {
 					t.Errorf("got %s, want it to contain %s", out, want)
@@ -139,9 +139,9 @@ func TestResolveCorrectsAStoredResult(t *testing.T) {
 
 // A payout's reserve step has completed, but the outcome of its transfer step is unknown. An operator finds the
 // transfer at the provider and resolves that step.
-func TestAnOperatorCompletesTheInterruptedStep(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		h.does("table create --audit-table trail", 0)
+func TestResolveCompletesInterruptedStep(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.exec("table create --audit-table trail", 0)
 		h.log.Reset()
 		const id = " 4:acme6:refundp-1 "
 		const finish = "resolve" + id + "--reason listed --yes --audit-table trail"
@@ -150,23 +150,23 @@ func TestAnOperatorCompletesTheInterruptedStep(t *testing.T) {
 		}
 		payout.RunOnce(t.Context(), errReset)
 		time.Sleep(10 * time.Minute)
-		h.does("list", 0)
-		h.does("inspect"+id, 0)
-		h.does("resolve"+id+"--reason listed --yes", exitRejected)
-		h.does("terminate"+id+"--reason closed --verified", 0)
-		h.does(finish+" --provider-id tr_9", exitRejected)
-		h.does(finish+" --step transfer", exitUsage)
-		h.does(finish+" --step transfer --provider-id …", exitUsage)
-		h.does(finish+" --step reserve --provider-id tr_9", exitRejected)
-		h.does(finish+" --step transfer --provider-id tr_9", 0)
-		h.does(finish+" --step transfer --provider-id tr_9", exitRejected)
-		h.does("list", 0)
-		h.does("inspect"+id+"--audit-table trail", 0)
-		h.does("terminate"+id+"--reason wrong --yes", exitRejected)
+		h.exec("list", 0)
+		h.exec("inspect"+id, 0)
+		h.exec("resolve"+id+"--reason listed --yes", exitRejected)
+		h.exec("terminate"+id+"--reason closed --verified", 0)
+		h.exec(finish+" --provider-id tr_9", exitRejected)
+		h.exec(finish+" --step transfer", exitUsage)
+		h.exec(finish+" --step transfer --provider-id …", exitUsage)
+		h.exec(finish+" --step reserve --provider-id tr_9", exitRejected)
+		h.exec(finish+" --step transfer --provider-id tr_9", 0)
+		h.exec(finish+" --step transfer --provider-id tr_9", exitRejected)
+		h.exec("list", 0)
+		h.exec("inspect"+id+"--audit-table trail", 0)
+		h.exec("terminate"+id+"--reason wrong --yes", exitRejected)
 		h.golden("payout")
 
-		h.wantSays("inspect --json"+id, `"labels":{"amount":"12.50`, `"partial":true`, `"provider_id":"tr_9"`)
-		logs := h.does("decisions --json --audit-table trail", 0)
+		h.wantText("inspect --json"+id, `"labels":{"amount":"12.50`, `"partial":true`, `"provider_id":"tr_9"`)
+		logs := h.exec("decisions --json --audit-table trail", 0)
 		if logs == "" || strings.Contains(logs, "EUR") {
 			t.Errorf("got %s, want the operation without its labels", logs)
 		}
@@ -177,10 +177,10 @@ func TestAnOperatorCompletesTheInterruptedStep(t *testing.T) {
 
 // After a handler gives up, the customer may have placed a new order, so a bulk redrive must not pay the original one
 // as well.
-func TestGivenUpOperationRunsAgainOnlyByItsOwnDecision(t *testing.T) {
-	onCall(t, func(_ *testing.T, h *harness) {
+func TestRedriveAfterGiveUpRequiresAllowRetry(t *testing.T) {
+	withCLI(t, func(_ *testing.T, h *harness) {
 		const redrive = "redrive -o refund --queue refunds --yes"
-		s := openShop(h)
+		s := newRefundApp(h)
 		s.change = func(cfg *consumer.Config) {
 			cfg.Handler = consumer.JSON(func(context.Context, *dedupe.Operation, any) (string, error) {
 				return "", dedupe.GiveUp(dedupe.NotCommitted(errors.New("the account is locked")), nil)
@@ -188,14 +188,14 @@ func TestGivenUpOperationRunsAgainOnlyByItsOwnDecision(t *testing.T) {
 		}
 		s.send("order-1")
 		s.work(time.Minute)
-		h.wantSays("inspect order-1 -o refund -t acme",
+		h.wantText("inspect order-1 -o refund -t acme",
 			"failed, given up", "it had no effect", "requested it again")
-		wantTexts(h.t, h.does(redrive, exitRejected), "claimonce allow-retry")
+		wantTexts(h.t, h.exec(redrive, exitRejected), "claimonce allow-retry")
 		h.wantState(keyOf("order-1"), store.StateFailed)
 
-		h.wantSays("allow-retry order-1 -o refund -t acme --reason asked --yes",
+		h.wantText("allow-retry order-1 -o refund -t acme --reason asked --yes",
 			"requested it again")
-		h.does(redrive, 0)
+		h.exec(redrive, 0)
 		s.change = nil
 		s.work(time.Minute)
 		h.wantState(keyOf("order-1"), store.StateCompleted)
@@ -204,33 +204,33 @@ func TestGivenUpOperationRunsAgainOnlyByItsOwnDecision(t *testing.T) {
 
 // After a queue is renamed, a refund with an unknown outcome still belongs to the old queue's reconcile group. Each
 // remedy that the CLI suggests must resolve it.
-func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
+func TestSuggestedRemediesResolveRecordAfterQueueRename(t *testing.T) {
 	basetest.SkipIfShort(t)
 	const old = "the queue old-refunds"
-	for name, remedy := range map[string]func(*shop, *string){
-		"redrive": func(s *shop, _ *string) {
-			s.does("redrive --yes "+onSQS, exitRejected)
-			s.wantSays("redrive "+onSQS, "waiting for the lookup function of “"+old+"”", "queries the same provider")
-			if out := s.does("redrive "+onSQS, 0); strings.Contains(out, "invalid dead letters") {
+	for name, remedy := range map[string]func(*refundApp, *string){
+		"redrive": func(s *refundApp, _ *string) {
+			s.exec("redrive --yes "+onSQS, exitRejected)
+			s.wantText("redrive "+onSQS, "waiting for the lookup function of “"+old+"”", "queries the same provider")
+			if out := s.exec("redrive "+onSQS, 0); strings.Contains(out, "invalid dead letters") {
 				t.Errorf("got %s, but a dead letter that is awaiting a lookup must not be reported as invalid", out)
 			}
 			for _, format := range []string{"", " --json"} { // This is the preview that the operator confirms.
-				s.wantSays("redrive --invalid "+onSQS+format, "the lookup function of “"+old+"” goes to “refunds”",
+				s.wantText("redrive --invalid "+onSQS+format, "the lookup function of “"+old+"” goes to “refunds”",
 					"only if the lookup function of “refunds” queries the same provider")
 			}
-			s.does("redrive --invalid --yes "+onSQS, 0)
+			s.exec("redrive --invalid --yes "+onSQS, 0)
 		},
-		"send again": func(s *shop, _ *string) { s.send("order-1") },
-		"paste the suggested ReconcileGroup": func(s *shop, source *string) {
-			_, line, _ := strings.Cut(s.does("inspect order-1 -o refund -t acme", 0), "\n  ReconcileGroup: ")
+		"send again": func(s *refundApp, _ *string) { s.send("order-1") },
+		"paste the suggested ReconcileGroup": func(s *refundApp, source *string) {
+			_, line, _ := strings.Cut(s.exec("inspect order-1 -o refund -t acme", 0), "\n  ReconcileGroup: ")
 			if _, err := fmt.Sscanf(line, "%q,", source); err != nil {
 				s.t.Fatalf("got %q and %v, want a line of Go", line, err)
 			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			onCall(t, func(t *testing.T, h *harness) {
-				s, source, payments := openShop(h), old, 0
+			withCLI(t, func(t *testing.T, h *harness) {
+				s, source, payments := newRefundApp(h), old, 0
 				pay := func(context.Context, string, any) (string, error) {
 					payments++
 					return "", errReset
@@ -242,15 +242,15 @@ func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
 				}
 				s.send("order-1")
 				s.work(10 * time.Minute)
-				basetest.WantEqual(t, "dead letters", s.dead(), 1)
+				basetest.WantEqual(t, "dead letters", s.dlqDepth(), 1)
 
 				source = "" // The new worker's reconcile group defaults to its queue's name.
 				recovery = reconcile.Lookup(time.Minute, find)
 				s.work(10 * time.Minute)
 				s.wantState(keyOf("order-1"), store.StateUnknown)
-				s.wantSays("list", "RECONCILE GROUP", old)
-				s.wantSays("list --json", `"reconcile_group":"`+old+`"`)
-				s.wantSays("inspect order-1 -o refund -t acme", "reconcile group  ",
+				s.wantText("list", "RECONCILE GROUP", old)
+				s.wantText("list --json", `"reconcile_group":"`+old+`"`)
+				s.wantText("inspect order-1 -o refund -t acme", "reconcile group  ",
 					"waits for the lookup function of “"+old+"”")
 
 				remedy(s, &source)
@@ -262,23 +262,23 @@ func TestARecordOfARenamedSourceIsResolvedAsAdvised(t *testing.T) {
 	}
 }
 
-func TestALongLoopIsFinishedWithThePrintedCommand(t *testing.T) {
+func TestSuggestedCommandResolvesOperationWithMaxSteps(t *testing.T) {
 	basetest.SkipIfShort(t)
-	onEachBroker(t, func(s *shop, flags string, send func(string)) {
+	onEachBroker(t, func(s *refundApp, flags string, send func(string)) {
 		last := errReset
 		s.longLoop(&last)
 		send(order("p-1"))
 		s.work(10 * time.Minute)
-		s.wantSays("redrive "+flags, "p-1", "partially completed")
+		s.wantText("redrive "+flags, "p-1", "partially completed")
 
-		_, command, _ := strings.Cut(s.does("inspect p-1 -o refund -t acme", 0), "\n  claimonce resolve ")
+		_, command, _ := strings.Cut(s.exec("inspect p-1 -o refund -t acme", 0), "\n  claimonce resolve ")
 		command, _, _ = strings.Cut(command, "\n")
-		args, err := words("claimonce resolve " + strings.ReplaceAll(command, "…", "tr_9") + " --yes")
+		args, err := shellArgs("claimonce resolve " + strings.ReplaceAll(command, "…", "tr_9") + " --yes")
 		basetest.Must(s.t, err)
 		if code, out, errs := s.runArgs(s.t.Context(), args); code != 0 {
 			s.t.Fatalf("%q: got exit %d and %s%s, want 0", args, code, out, errs)
 		}
-		s.does("redrive --yes "+flags, 0)
+		s.exec("redrive --yes "+flags, 0)
 		s.work(time.Minute)
 		s.wantState(keyOf("p-1"), store.StateCompleted)
 		for i := range rules.MaxSteps {
@@ -289,7 +289,7 @@ func TestALongLoopIsFinishedWithThePrintedCommand(t *testing.T) {
 
 // longLoop installs a handler that runs the maximum number of steps, each with the longest allowed name. The final step
 // returns *last.
-func (s *shop) longLoop(last *error) {
+func (s *refundApp) longLoop(last *error) {
 	handle := func(ctx context.Context, op *dedupe.Operation, _ any) (id string, err error) {
 		for i := 0; i < rules.MaxSteps && err == nil; i++ {
 			id, err = dedupe.Step(ctx, op, consoletest.LongestLoopStepName(i),
@@ -304,30 +304,30 @@ func (s *shop) longLoop(last *error) {
 		return id, err
 	}
 	s.change = func(c *consumer.Config) {
-		fromTheBody(c)
+		keyFromBody(c)
 		c.Handler = consumer.JSON(handle)
 	}
 }
 
-func TestTimeAloneListsAnUnavailableOperationAndItCanBeTerminatedBetweenRetries(t *testing.T) {
+func TestOperationUnavailableForHoursIsListedAndCanBeTerminated(t *testing.T) {
 	t.Parallel()
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		key, forbidden := dedupe.Key{Operation: "capture", ID: "o-52"}, dedupe.Unavailable(errors.New("403"))
 		h.attempt(key, forbidden)
 		time.Sleep(4*time.Hour - time.Minute)
-		wantTexts(t, h.does("list", 0), "nothing found")
+		wantTexts(t, h.exec("list", 0), "nothing found")
 		time.Sleep(time.Minute)
-		wantTexts(t, h.does("list", 0), "retryable, unavailable for hours", "403", "o-52")
-		wantTexts(t, h.does("inspect o-52 --operation capture", 0),
+		wantTexts(t, h.exec("list", 0), "retryable, unavailable for hours", "403", "o-52")
+		wantTexts(t, h.exec("inspect o-52 --operation capture", 0),
 			"unavailable since", "Do nothing by hand", "claimonce terminate")
-		wantTexts(t, h.does("inspect o-52 --operation capture --json", 0), `"long_outage":true`, `"unavailable_since"`)
+		wantTexts(t, h.exec("inspect o-52 --operation capture --json", 0), `"long_outage":true`, `"unavailable_since"`)
 
 		const terminate = "terminate o-52 --operation capture --reason cancelled"
-		suggested := regexp.MustCompile(`--if-revision \w+`).FindString(h.does(terminate, 0))
+		suggested := regexp.MustCompile(`--if-revision \w+`).FindString(h.exec(terminate, 0))
 		wantTexts(t, suggested, "--if-revision")
 		h.attempt(key, forbidden)
-		h.does(terminate+" --yes "+suggested, 0)
+		h.exec(terminate+" --yes "+suggested, 0)
 		h.wantState(key, store.StateTerminated)
-		wantTexts(t, h.does("list", 0), "nothing found")
+		wantTexts(t, h.exec("list", 0), "nothing found")
 	})
 }

@@ -29,7 +29,7 @@ func fakeLambda(timeout int, mappings string) http.Handler {
 	return mux
 }
 
-func TestDoctorFindsEachMistakeOfAFunctionAndNoOther(t *testing.T) {
+func TestDoctorReportsEachLambdaMisconfiguration(t *testing.T) {
 	const (
 		ours  = `{"EventSourceArn":"ARN","FunctionResponseTypes":["ReportBatchItemFailures"]`
 		other = `{"EventSourceArn":"arn:aws:sqs:eu-west-1:000000000000:payouts"`
@@ -56,8 +56,8 @@ func TestDoctorFindsEachMistakeOfAFunctionAndNoOther(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			onCall(t, func(t *testing.T, h *harness) {
-				w := newWard(h)
+			withCLI(t, func(t *testing.T, h *harness) {
+				w := newSQSEnv(h)
 				w.queue["VisibilityTimeout"] = cmp.Or(c.hidden, "180")
 				queue, err := sqsconfig.GetAttributes(t.Context(), awssqs.NewFromConfig(h.aws()), w.open())
 				if err != nil {
@@ -76,9 +76,9 @@ func TestDoctorFindsEachMistakeOfAFunctionAndNoOther(t *testing.T) {
 	}
 }
 
-func TestDoctorNeedsTheFunctionsQueue(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		out := h.does("doctor -o refund --brokers b:1 --topic t --dead-letters d --function refunds", exitUsage)
+func TestDoctorFunctionFlagRequiresQueue(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		out := h.exec("doctor -o refund --brokers b:1 --topic t --dead-letters d --function refunds", exitUsage)
 		if !strings.Contains(out, "--function needs --queue") {
 			t.Errorf("got %s, want advice to set --queue", out)
 		}

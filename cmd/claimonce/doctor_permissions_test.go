@@ -46,8 +46,8 @@ func TestDoctorFindsEachMissingPermission(t *testing.T) {
 		{call: "GetQueueAttributes", queue: "refunds-dlq", permission: "sqs:GetQueueAttributes"},
 	} {
 		t.Run(strings.TrimSpace(c.call+" "+c.flags), func(t *testing.T) {
-			onCall(t, func(t *testing.T, h *harness) {
-				w := newWard(h)
+			withCLI(t, func(t *testing.T, h *harness) {
+				w := newSQSEnv(h)
 				w.open()
 				w.send("Idempotency-Key", "order-1", "Operation-Created-At", "2000-01-01T00:00:00Z")
 				denied := awstest.FailBefore(c.call, 400, "AccessDeniedException")
@@ -67,28 +67,28 @@ func TestDoctorFindsEachMissingPermission(t *testing.T) {
 // The permission checks must not modify the queues or the table.
 func TestDoctorChangesNothing(t *testing.T) {
 	for _, suffix := range []string{"", ".fifo"} {
-		onCall(t, func(t *testing.T, h *harness) {
-			w := newWard(h)
+		withCLI(t, func(t *testing.T, h *harness) {
+			w := newSQSEnv(h)
 			w.suffix = suffix
 			if suffix != "" {
 				w.queue["FifoQueue"], w.dead["FifoQueue"] = "true", "true"
 			}
 			w.open()
-			h.leave("order-1", false, nil)
+			h.seed("order-1", false, nil)
 			if suffix == "" {
 				w.send("Idempotency-Key", "order-1")
 			}
-			before := h.standing("refunds"+suffix, "refunds-dlq"+suffix)
-			h.does("doctor --as-worker -o refund --queue refunds"+suffix, 0)
-			if after := h.standing("refunds"+suffix, "refunds-dlq"+suffix); after != before {
+			before := h.snapshot("refunds"+suffix, "refunds-dlq"+suffix)
+			h.exec("doctor --as-worker -o refund --queue refunds"+suffix, 0)
+			if after := h.snapshot("refunds"+suffix, "refunds-dlq"+suffix); after != before {
 				t.Errorf("%s: got\n%s\nwant\n%s", suffix, after, before)
 			}
 		})
 	}
 }
 
-// standing returns the contents of the table and the given queues as JSON, for before-and-after comparisons.
-func (h *harness) standing(queues ...string) string {
+// snapshot returns the contents of the table and the given queues as JSON, for before-and-after comparisons.
+func (h *harness) snapshot(queues ...string) string {
 	h.t.Helper()
 	all := []any{h.server.Items("claimonce")}
 	for _, name := range queues {

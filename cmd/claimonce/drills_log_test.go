@@ -12,16 +12,16 @@ import (
 // In these incidents the list command does not show the operation, so the worker's log must contain everything that the
 // runbook needs.
 
-func theLogNamesANewerVersion(d *drill) {
-	d.meets(nil)
-	newWard(d.harness).spoil(keyOf(subject).StoreID(), "co_schema", &ddb.AttributeValueMemberN{Value: "99"})
-	d.meetsBriefly(nil)
-	d.findsInLog("a record cannot be used", "newer version", keyOf(subject).Hash())
+func logReportsNewerVersion(d *drill) {
+	d.process(nil)
+	newSQSEnv(d.harness).setAttr(keyOf(drillKey).StoreID(), "co_schema", &ddb.AttributeValueMemberN{Value: "99"})
+	d.processBriefly(nil)
+	d.wantLogLine("a record cannot be used", "newer version", keyOf(drillKey).Hash())
 }
 
-func theLogNamesErrorAndTenant(d *drill) {
-	d.meetsBriefly(errForbidden)
-	d.findsInLog("handler failed", "403 forbidden", "tenant=acme")
+func logReportsErrorAndTenant(d *drill) {
+	d.processBriefly(errForbidden)
+	d.wantLogLine("handler failed", "403 forbidden", "tenant=acme")
 }
 
 // A worker stalls and loses its lease during a payment. An operator allows a retry, so another worker pays a second
@@ -30,21 +30,21 @@ func aStalledWorkerPays(d *drill) {
 	var firstKey string
 	stall := func(_ context.Context, key string) (string, error) {
 		firstKey = key
-		grant := d.denies("PutItem")
+		grant := d.deny("PutItem")
 		time.Sleep(10 * time.Minute)
 		grant()
-		d.does("terminate --verified --reason unpaid --yes "+keyOf(subject).StoreID(), 0)
-		d.does("allow-retry --reason owed --yes "+keyOf(subject).StoreID()+d.seen(subject), 0)
-		d.meets(nil)
+		d.exec("terminate --verified --reason unpaid --yes "+keyOf(drillKey).StoreID(), 0)
+		d.exec("allow-retry --reason owed --yes "+keyOf(drillKey).StoreID()+d.revFlag(drillKey), 0)
+		d.process(nil)
 		return "re_90", nil
 	}
-	_, _ = dedupe.Do(d.t.Context(), d.dedupeClient(dedupe.Config{Logger: d.logger}), keyOf(subject), []byte("1"),
+	_, _ = dedupe.Do(d.t.Context(), d.dedupeClient(dedupe.Config{Logger: d.logger}), keyOf(drillKey), []byte("1"),
 		dedupe.AtMostOnce(), func(ctx context.Context, op *dedupe.Operation) (string, error) {
 			return dedupe.Step(ctx, op, "pay", stall)
 		})
 	if d.payments != 1 || firstKey == d.providerKey {
 		d.t.Fatalf("got %d additional payments with the key %s, want one with a new key", d.payments, d.providerKey)
 	}
-	d.findsInLog("effect by lost owner", "provider_keys", "pay="+firstKey, "pay="+d.providerKey)
-	d.wantNo(d.workerLog.String(), subject)
+	d.wantLogLine("effect by lost owner", "provider_keys", "pay="+firstKey, "pay="+d.providerKey)
+	d.wantAbsent(d.workerLog.String(), drillKey)
 }

@@ -34,112 +34,112 @@ var (
 	errForbidden    = dedupe.Unavailable(errors.New("403 forbidden"))
 )
 
-// meets sends the refund message and runs the worker until the queue is empty. The provider returns response to every
+// process sends the refund message and runs the worker until the queue is empty. The provider returns response to every
 // attempt, and goes back to succeeding afterward.
-func (d *drill) meets(response error) {
+func (d *drill) process(response error) {
 	d.t.Helper()
 	d.response = response
-	d.send(subject)
-	d.emptiesTheQueue()
+	d.send(drillKey)
+	d.drainQueue()
 	d.response = nil
 }
 
-// meetsBriefly sends the refund message and runs the worker briefly while the provider returns response. It does not
+// processBriefly sends the refund message and runs the worker briefly while the provider returns response. It does not
 // wait for the queue to empty.
-func (d *drill) meetsBriefly(response error) {
+func (d *drill) processBriefly(response error) {
 	d.t.Helper()
 	d.response = response
-	d.send(subject)
-	d.work(moment)
+	d.send(drillKey)
+	d.work(briefRun)
 	d.response = nil
 }
 
-func (d *drill) denies(call string) (grant func()) {
+func (d *drill) deny(call string) (grant func()) {
 	return d.server.Inject(awstest.FailBefore(call, http.StatusBadRequest, "AccessDeniedException"))
 }
 
-func (d *drill) wantNo(out, text string) {
+func (d *drill) wantAbsent(out, text string) {
 	d.t.Helper()
 	if strings.Contains(out, text) {
 		d.t.Errorf("got %s, want it not to contain %q", out, text)
 	}
 }
 
-// claims simulates a crashed worker by claiming an operation and leaving it in progress.
-func (d *drill) claims(id string, cfg dedupe.Config) {
+// abandonClaim simulates a crashed worker by claiming an operation and leaving it in progress.
+func (d *drill) abandonClaim(id string, cfg dedupe.Config) {
 	client := d.dedupeClient(cfg)
 	dedupetest.ClaimKey(d.t, dedupetest.NewClient(d.t, dedupetest.EngineOf(client).Store(), dedupe.AtMostOnce(), cfg),
 		keyOf(id), "1")
 }
 
 func receivingIsDenied(d *drill) {
-	d.own["$QUEUE_URL"] = d.queue
-	grant := d.denies("ReceiveMessage")
-	wantTexts(d.t, d.types("doctor", exitFailed), "sqs:ReceiveMessage")
+	d.argValues["$QUEUE_URL"] = d.queue
+	grant := d.deny("ReceiveMessage")
+	wantTexts(d.t, d.runMatching("doctor", exitFailed), "sqs:ReceiveMessage")
 	grant()
-	d.types("doctor", 0)
+	d.runMatching("doctor", 0)
 }
 
 func writingIsDenied(d *drill) {
-	d.own["$QUEUE_URL"] = d.queue
-	grant := d.denies("PutItem")
-	wantTexts(d.t, d.types("doctor", exitFailed), "dynamodb:PutItem")
-	d.wantSays("table check", "note:", "dynamodb:PutItem")
+	d.argValues["$QUEUE_URL"] = d.queue
+	grant := d.deny("PutItem")
+	wantTexts(d.t, d.runMatching("doctor", exitFailed), "dynamodb:PutItem")
+	d.wantText("table check", "note:", "dynamodb:PutItem")
 	grant()
-	d.types("doctor", 0)
-	d.wantSays("table check", ": ok\n")
+	d.runMatching("doctor", 0)
+	d.wantText("table check", ": ok\n")
 }
 
 func aNewerVersionWroteTheRecord(d *drill) {
-	d.meets(nil)
-	newWard(d.harness).spoil(keyOf(subject).StoreID(), "co_schema", &ddb.AttributeValueMemberN{Value: "99"})
-	wantTexts(d.t, d.types("inspect", exitFailed), "newer version")
+	d.process(nil)
+	newSQSEnv(d.harness).setAttr(keyOf(drillKey).StoreID(), "co_schema", &ddb.AttributeValueMemberN{Value: "99"})
+	wantTexts(d.t, d.runMatching("inspect", exitFailed), "newer version")
 }
 
 func theRecordIsCorrupt(d *drill) {
-	d.meets(nil)
-	newWard(d.harness).spoil(keyOf(subject).StoreID(), "co_state", &ddb.AttributeValueMemberS{Value: "DONE"})
-	wantTexts(d.t, d.types("inspect", exitFailed), "attribute co_state", "could let the operation run again")
+	d.process(nil)
+	newSQSEnv(d.harness).setAttr(keyOf(drillKey).StoreID(), "co_state", &ddb.AttributeValueMemberS{Value: "DONE"})
+	wantTexts(d.t, d.runMatching("inspect", exitFailed), "attribute co_state", "could let the operation run again")
 }
 
 func everyMessageFails(d *drill) {
 	d.deploy(func(c *consumer.Config) { c.Dedupe.MaxAttempts = 0 }) // The default allows hours of retries.
-	d.meetsBriefly(errNotSent)
-	d.sees("list", subject)
-	d.sees("inspect", "535 bad password")
-	d.wantEnd(store.StateCompleted, 1)
+	d.processBriefly(errNotSent)
+	d.runAndExpect("list", drillKey)
+	d.runAndExpect("inspect", "535 bad password")
+	d.wantResolved(store.StateCompleted, 1)
 }
 
 // badDeploy deploys a handler that expects the wrong body type, so the refund is dead-lettered.
 func (d *drill) badDeploy() {
 	d.deploy(func(c *consumer.Config) { c.Handler = consumer.Job(func(context.Context, bool) error { return nil }) })
-	d.meets(nil)
+	d.process(nil)
 }
 
 func theReasonIsFound(d *drill) {
 	d.badDeploy()
-	d.sees("dead-letters", "body_malformed", subject, "--invalid")
-	basetest.WantEqual(d.t, "dead letters", d.dead(), 1)
+	d.runAndExpect("dead-letters", "body_malformed", drillKey, "--invalid")
+	basetest.WantEqual(d.t, "dead letters", d.dlqDepth(), 1)
 }
 
 func theWorkerIsRolledBack(d *drill) {
 	d.badDeploy()
-	d.applies("redrive") // Redriving before the rollback is harmless: the message is dead-lettered again.
-	d.work(moment)
-	basetest.WantEqual(d.t, "dead letters", d.dead(), 1)
+	d.previewAndApply("redrive") // Redriving before the rollback is harmless: the message is dead-lettered again.
+	d.work(briefRun)
+	basetest.WantEqual(d.t, "dead letters", d.dlqDepth(), 1)
 
 	d.deploy(func(*consumer.Config) {})
-	d.applies("redrive")
-	d.wantEnd(store.StateCompleted, 1)
-	basetest.WantEqual(d.t, "dead letters", d.dead(), 0)
+	d.previewAndApply("redrive")
+	d.wantResolved(store.StateCompleted, 1)
+	basetest.WantEqual(d.t, "dead letters", d.dlqDepth(), 0)
 }
 
 func theProducerSendsAgain(d *drill) {
-	d.put(d.queue, `"1"`, queue.DefaultKeyAttribute, subject)
-	d.work(moment)
-	basetest.WantEqual(d.t, "dead letters", d.dead(), 1)
-	d.send(subject)
-	d.wantEnd(store.StateCompleted, 1)
+	d.put(d.queue, `"1"`, queue.DefaultKeyAttribute, drillKey)
+	d.work(briefRun)
+	basetest.WantEqual(d.t, "dead letters", d.dlqDepth(), 1)
+	d.send(drillKey)
+	d.wantResolved(store.StateCompleted, 1)
 
 	// Later, the handler is changed to accept both body formats, and the original dead letter is redriven as well.
 	d.deploy(func(c *consumer.Config) {
@@ -147,15 +147,15 @@ func theProducerSendsAgain(d *drill) {
 			return d.pay(ctx, op, 1)
 		})
 	})
-	d.applies("redrive")
-	d.wantEnd(store.StateCompleted, 1)
+	d.previewAndApply("redrive")
+	d.wantResolved(store.StateCompleted, 1)
 }
 
 func aKeyIsReused(d *drill) {
-	d.meets(nil)
-	d.put(d.queue, "2", queue.DefaultKeyAttribute, subject)
-	d.wantEnd(store.StateCompleted, 1)
-	d.sees("inspect", "completed", "pay: completed")
+	d.process(nil)
+	d.put(d.queue, "2", queue.DefaultKeyAttribute, drillKey)
+	d.wantResolved(store.StateCompleted, 1)
+	d.runAndExpect("inspect", "completed", "pay: completed")
 }
 
 func theMappingIsDisabled(d *drill) {
@@ -163,125 +163,125 @@ func theMappingIsDisabled(d *drill) {
 	if err != nil {
 		d.t.Fatal(err)
 	}
-	d.own["claimonce-refunds"] = "refunds"
+	d.argValues["claimonce-refunds"] = "refunds"
 	mapping := `{"EventSourceArn":"` + attributes["QueueArn"] + `","FunctionResponseTypes":["ReportBatchItemFailures"]`
 	d.lambda = fakeLambda(30, mapping+`,"State":"Disabled"}`)
-	wantTexts(d.t, d.types("doctor", exitFailed), "enable the mapping")
+	wantTexts(d.t, d.runMatching("doctor", exitFailed), "enable the mapping")
 	d.lambda = fakeLambda(30, mapping+"}")
-	d.types("doctor", 0)
+	d.runMatching("doctor", 0)
 }
 
 func oneTenantFails(d *drill) {
-	d.attempt(keyOf(subject), errForbidden)
-	d.attempt(dedupe.Key{Tenant: "globex", Operation: "refund", ID: subject}, nil)
-	d.wantNo(d.sees("list", "acme", "403"), "globex")
+	d.attempt(keyOf(drillKey), errForbidden)
+	d.attempt(dedupe.Key{Tenant: "globex", Operation: "refund", ID: drillKey}, nil)
+	d.wantAbsent(d.runAndExpect("list", "acme", "403"), "globex")
 }
 
 // inDoubt makes the refund's outcome unknown, which dead-letters its message, and checks that list and inspect show the
 // operation.
 func (d *drill) inDoubt(response error) {
-	d.meets(response)
-	d.sees("list$", subject, "unknown")
-	d.sees("inspect", "pay: unknown", "downstream key", "until an operator resolves it")
+	d.process(response)
+	d.runAndExpect("list$", drillKey, "unknown")
+	d.runAndExpect("inspect", "pay: unknown", "downstream key", "until an operator resolves it")
 }
 
 func theUnknownOutcomeIsFound(d *drill) { d.inDoubt(errResponseLost) }
 
-func itWasPaid(d *drill) {
+func resolvePaid(d *drill) {
 	d.inDoubt(errResponseLost)
-	d.applies("--step pay-back --provider-id")
-	d.sees("list$", "the rest waits for its message")
-	d.applies("redrive")
-	d.wantEnd(store.StateCompleted, 1)
+	d.previewAndApply("--step pay-back --provider-id")
+	d.runAndExpect("list$", "the rest waits for its message")
+	d.previewAndApply("redrive")
+	d.wantResolved(store.StateCompleted, 1)
 }
 
-func itWasNotPaid(d *drill) {
+func retryUnpaid(d *drill) {
 	d.inDoubt(errRequestLost)
-	d.applies("refund --reason 'not at the bank'")
-	d.applies("redrive")
-	d.wantEnd(store.StateCompleted, 1)
+	d.previewAndApply("refund --reason 'not at the bank'")
+	d.previewAndApply("redrive")
+	d.wantResolved(store.StateCompleted, 1)
 }
 
-func itMustNotRun(d *drill) {
+func terminateUnknown(d *drill) {
 	d.inDoubt(errRequestLost)
-	d.applies("--verified")
-	d.send(subject)
-	d.wantEnd(store.StateTerminated, 0)
+	d.previewAndApply("--verified")
+	d.send(drillKey)
+	d.wantResolved(store.StateTerminated, 0)
 }
 
-func allIsDone(d *drill) {
+func resolveAllSteps(d *drill) {
 	d.inDoubt(errResponseLost)
-	d.applies("refund --skip-steps")
-	d.send(subject)
-	d.wantEnd(store.StateCompleted, 1)
+	d.previewAndApply("refund --skip-steps")
+	d.send(drillKey)
+	d.wantResolved(store.StateCompleted, 1)
 }
 
-func itIsUnwanted(d *drill) {
-	d.meets(errNotSent)
-	d.sees("list$", subject, "exhausted")
-	d.applies(plainTerminate)
-	d.types("redrive", exitRejected, "--apply")
-	d.wantEnd(store.StateTerminated, 0)
+func terminateExhausted(d *drill) {
+	d.process(errNotSent)
+	d.runAndExpect("list$", drillKey, "exhausted")
+	d.previewAndApply(plainTerminate)
+	d.runMatching("redrive", exitRejected, "--apply")
+	d.wantResolved(store.StateTerminated, 0)
 }
 
-func itIsFixed(d *drill) {
-	d.meets(errNotSent)
-	d.applies("redrive")
-	d.wantEnd(store.StateCompleted, 1)
+func redriveAfterFix(d *drill) {
+	d.process(errNotSent)
+	d.previewAndApply("redrive")
+	d.wantResolved(store.StateCompleted, 1)
 }
 
-// decidesList writes the refund's key to the file named in the runbook, runs the bulk command that reads that file, and
+// decideInBulk writes the refund's key to the file named in the runbook, runs the bulk command that reads that file, and
 // then redrives the message.
-func (d *drill) decidesList(file string, response error) {
-	d.meets(response)
-	d.own[exampleTime] = listTime()
-	d.own[file] = d.linesFile(file, "tenant,key", "acme,"+subject)
-	d.applies(file)
-	d.applies("redrive")
-	d.wantEnd(store.StateCompleted, 1)
+func (d *drill) decideInBulk(file string, response error) {
+	d.process(response)
+	d.argValues[exampleTime] = listTime()
+	d.argValues[file] = d.linesFile(file, "tenant,key", "acme,"+drillKey)
+	d.previewAndApply(file)
+	d.previewAndApply("redrive")
+	d.wantResolved(store.StateCompleted, 1)
 }
 
-func theListIsStillOwed(d *drill) { d.decidesList("owed.txt", errDeclined) }
+func bulkRetryDeclined(d *drill) { d.decideInBulk("owed.txt", errDeclined) }
 
-func theListIsUnpaid(d *drill) { d.decidesList("unpaid.txt", errRequestLost) }
+func bulkRetryUnpaid(d *drill) { d.decideInBulk("unpaid.txt", errRequestLost) }
 
-func theListIsBooked(d *drill) { d.decidesList("booked.txt", errResponseLost) }
+func bulkResolvePaid(d *drill) { d.decideInBulk("booked.txt", errResponseLost) }
 
-// sendsCorrection checks that only the new key is paid, even if the old request arrives again.
-func (d *drill) sendsCorrection() {
-	d.send(subject + "-v2")
-	d.send(subject)
-	d.wantEnd(store.StateTerminated, 1)
+// sendCorrection checks that only the new key is paid, even if the old request arrives again.
+func (d *drill) sendCorrection() {
+	d.send(drillKey + "-v2")
+	d.send(drillKey)
+	d.wantResolved(store.StateTerminated, 1)
 }
 
 func anExhaustedRequestIsCorrected(d *drill) {
-	d.meets(errNotSent)
-	d.applies(plainTerminate)
-	wantTexts(d.t, d.types(plainTerminate, exitRejected), "the operation has already ended")
-	d.sendsCorrection()
+	d.process(errNotSent)
+	d.previewAndApply(plainTerminate)
+	wantTexts(d.t, d.runMatching(plainTerminate, exitRejected), "the operation has already ended")
+	d.sendCorrection()
 }
 
 func aQueuedRequestIsCorrected(d *drill) {
-	d.send(subject)
-	wantTexts(d.t, d.types(plainTerminate, exitNotFound), "nothing is stored under this key")
-	d.applies("--queued")
-	d.sendsCorrection()
+	d.send(drillKey)
+	wantTexts(d.t, d.runMatching(plainTerminate, exitNotFound), "nothing is stored under this key")
+	d.previewAndApply("--queued")
+	d.sendCorrection()
 }
 
 func aRequestInDoubtIsCorrected(d *drill) {
-	d.meets(errRequestLost)
-	wantTexts(d.t, d.types(plainTerminate, exitRejected), "an attempt may have taken effect")
-	d.applies("--verified")
-	d.sendsCorrection()
+	d.process(errRequestLost)
+	wantTexts(d.t, d.runMatching(plainTerminate, exitRejected), "an attempt may have taken effect")
+	d.previewAndApply("--verified")
+	d.sendCorrection()
 }
 
 func oneOrderIsUnavailable(d *drill) {
-	d.meetsBriefly(errForbidden)
+	d.processBriefly(errForbidden)
 	time.Sleep(4 * time.Hour)
-	d.wantSays("list", "unavailable for hours")
-	d.applies("terminate")
-	d.wantEnd(store.StateTerminated, 0)
-	basetest.WantEqual(d.t, "dead letters", d.dead(), 1)
+	d.wantText("list", "unavailable for hours")
+	d.previewAndApply("terminate")
+	d.wantResolved(store.StateTerminated, 0)
+	basetest.WantEqual(d.t, "dead letters", d.dlqDepth(), 1)
 }
 
 func theQueueWasRenamed(d *drill) {
@@ -293,26 +293,26 @@ func theQueueWasRenamed(d *drill) {
 	d.queue = old
 	// The old worker shuts down before it can look up the outcome.
 	d.deploy(func(c *consumer.Config) { c.Recovery = dedupetest.RecoveryWithoutLookups() })
-	d.meets(errResponseLost)
+	d.process(errResponseLost)
 
 	d.queue = renamed
 	find := func(context.Context, reconcile.Query) (string, bool, error) { return "re_91", true, nil }
 	d.deploy(func(c *consumer.Config) { c.Recovery = reconcile.Lookup(time.Minute, reconcile.Step("pay", find)) })
-	d.work(moment)
-	d.sees("list", subject, "old-refunds")
-	d.sees("redrive", "the queue old-refunds", "goes to “refunds”")
-	d.applies("redrive")
-	d.wantEnd(store.StateCompleted, 1)
+	d.work(briefRun)
+	d.runAndExpect("list", drillKey, "old-refunds")
+	d.runAndExpect("redrive", "the queue old-refunds", "goes to “refunds”")
+	d.previewAndApply("redrive")
+	d.wantResolved(store.StateCompleted, 1)
 }
 
 func theOldSourceLeftAClaim(d *drill) {
-	d.claims(subject, dedupe.Config{ReconcileGroup: "the queue old-refunds"})
-	d.sees("in_progress", subject, "old-refunds")
+	d.abandonClaim(drillKey, dedupe.Config{ReconcileGroup: "the queue old-refunds"})
+	d.runAndExpect("in_progress", drillKey, "old-refunds")
 	time.Sleep(10 * time.Minute)
-	if out := d.sees("list --json$"); strings.Contains(out, subject) {
+	if out := d.runAndExpect("list --json$"); strings.Contains(out, drillKey) {
 		d.t.Errorf("got %s, want nothing that needs attention", out)
 	}
-	d.sees("unknown", subject, "old-refunds")
+	d.runAndExpect("unknown", drillKey, "old-refunds")
 }
 
 func exhaustedJobsPileUp(d *drill) {
@@ -320,34 +320,34 @@ func exhaustedJobsPileUp(d *drill) {
 	d.attempt(job("old-job"), errNotSent)
 	time.Sleep(15 * 24 * time.Hour)
 	d.attempt(job("new-job"), errNotSent)
-	d.applies("--exhausted")
-	listed := d.does("list", 0)
+	d.previewAndApply("--exhausted")
+	listed := d.exec("list", 0)
 	wantTexts(d.t, listed, "new-job")
-	d.wantNo(listed, "old-job")
+	d.wantAbsent(listed, "old-job")
 }
 
 func queryingIsDenied(d *drill) {
-	d.leave(subject, true, errReset)
-	grant := d.denies("Query")
-	d.types("table check", 0)
-	wantTexts(d.t, d.types("list", exitFailed), "Query on the index")
+	d.seed(drillKey, true, errReset)
+	grant := d.deny("Query")
+	d.runMatching("table check", 0)
+	wantTexts(d.t, d.runMatching("list", exitFailed), "Query on the index")
 	grant()
-	d.sees("list", subject)
+	d.runAndExpect("list", drillKey)
 }
 
 func theIndexIsMissing(d *drill) {
 	d.env["CLAIMONCE_TABLE"] = "bare"
 	d.createTableWithoutIndex("bare")
-	wantTexts(d.t, d.types("table check", 0), "no index attention")
-	d.types("list", exitFailed)
-	d.sees("table create --apply", "added")
-	d.types("table check", 0)
-	d.types("list", 0)
+	wantTexts(d.t, d.runMatching("table check", 0), "no index attention")
+	d.runMatching("list", exitFailed)
+	d.runAndExpect("table create --apply", "added")
+	d.runMatching("table check", 0)
+	d.runMatching("list", 0)
 }
 
-// sendsReceipts deploys a worker that sends a receipt for each refund to a queue that does not exist yet. The patience
+// deployWithReceipts deploys a worker that sends a receipt for each refund to a queue that does not exist yet. The patience
 // argument sets UnknownTimeout, after which the refund message is dead-lettered.
-func (d *drill) sendsReceipts(patience time.Duration) (createQueue func()) {
+func (d *drill) deployWithReceipts(patience time.Duration) (createQueue func()) {
 	client := awssqs.NewFromConfig(d.aws())
 	receipt := dedupe.OutboxMessage{To: strings.TrimSuffix(d.queue, "refunds") + "receipts", Body: []byte("1")}
 	d.deploy(func(c *consumer.Config) {
@@ -371,34 +371,34 @@ func (d *drill) sendsReceipts(patience time.Duration) (createQueue func()) {
 
 func (d *drill) wantReceipts(want int) {
 	d.t.Helper()
-	d.wantEnd(store.StateCompleted, 1)
-	d.wantNo(d.does("inspect "+keyOf(subject).StoreID(), 0), "not sent")
+	d.wantResolved(store.StateCompleted, 1)
+	d.wantAbsent(d.exec("inspect "+keyOf(drillKey).StoreID(), 0), "not sent")
 	basetest.WantEqual(d.t, "receipts", len(d.server.Messages("receipts")), want)
 }
 
 func theDestinationIsMissing(d *drill) {
-	createQueue := d.sendsReceipts(24 * time.Hour)
-	d.meetsBriefly(nil)
+	createQueue := d.deployWithReceipts(24 * time.Hour)
+	d.processBriefly(nil)
 	time.Sleep(12 * time.Minute) // Wait until the alert would fire.
-	d.findsInLog("outbox messages could not be sent", "receipts", " in=", keyOf(subject).Hash())
-	d.wantSays("inspect "+keyOf(subject).StoreID(), "completed, messages not sent")
-	d.wantSays("list", "nothing found")
+	d.wantLogLine("outbox messages could not be sent", "receipts", " in=", keyOf(drillKey).Hash())
+	d.wantText("inspect "+keyOf(drillKey).StoreID(), "completed, messages not sent")
+	d.wantText("list", "nothing found")
 	createQueue()
 	d.wantReceipts(1)
 }
 
 func theRefundBecameADeadLetter(d *drill) {
-	createQueue := d.sendsReceipts(time.Minute)
-	d.meets(nil)
+	createQueue := d.deployWithReceipts(time.Minute)
+	d.process(nil)
 	createQueue()
-	d.applies("redrive")
+	d.previewAndApply("redrive")
 	d.wantReceipts(1)
-	basetest.WantEqual(d.t, "dead letters", d.dead(), 0)
+	basetest.WantEqual(d.t, "dead letters", d.dlqDepth(), 0)
 }
 
 func theMessagesAreSentByHand(d *drill) {
-	createQueue := d.sendsReceipts(time.Minute)
-	d.meets(nil)
+	createQueue := d.deployWithReceipts(time.Minute)
+	d.process(nil)
 	sending := d.change
 	d.change = func(c *consumer.Config) {
 		sending(c)
@@ -406,45 +406,45 @@ func theMessagesAreSentByHand(d *drill) {
 	}
 	d.work(4 * time.Minute)
 	d.change = sending
-	d.wantSays("list", subject, "messages not sent")
-	d.wantSays("list --older-than 1d", "nothing found")
-	d.wantSays("list --operation mail", "nothing found")
+	d.wantText("list", drillKey, "messages not sent")
+	d.wantText("list --older-than 1d", "nothing found")
+	d.wantText("list --operation mail", "nothing found")
 	createQueue()
-	d.wantSays("inspect "+keyOf(subject).StoreID(), "--drop-messages")
-	wantTexts(d.t, d.does("resolve --reason sent --yes "+keyOf(subject).StoreID(), exitRejected), "add --drop-messages")
-	d.applies("--drop-messages")
-	d.send(subject)
+	d.wantText("inspect "+keyOf(drillKey).StoreID(), "--drop-messages")
+	wantTexts(d.t, d.exec("resolve --reason sent --yes "+keyOf(drillKey).StoreID(), exitRejected), "add --drop-messages")
+	d.previewAndApply("--drop-messages")
+	d.send(drillKey)
 	d.wantReceipts(0)
 }
 
 // A completed operation does not appear in the list, so the operator has only the key hash from the log.
 func theDownstreamKeyIsFound(d *drill) {
-	d.meets(nil)
-	d.sees("inspect", subject, d.providerKey)
+	d.process(nil)
+	d.runAndExpect("inspect", drillKey, d.providerKey)
 }
 
-func theAccountIsOpenAgain(d *drill) {
-	d.meets(dedupe.Permanent(errors.New("the account is closed")))
-	d.wantSays("dead-letters -o refund --queue refunds", "operation_failed", "the account is closed")
-	d.applies("still owed")
-	d.applies("redrive")
-	d.wantEnd(store.StateCompleted, 1)
+func accountReopened(d *drill) {
+	d.process(dedupe.Permanent(errors.New("the account is closed")))
+	d.wantText("dead-letters -o refund --queue refunds", "operation_failed", "the account is closed")
+	d.previewAndApply("still owed")
+	d.previewAndApply("redrive")
+	d.wantResolved(store.StateCompleted, 1)
 }
 
-func aStubsOperationIsChecked(d *drill) {
-	wantTexts(d.t, d.types("inspect", exitNotFound), "nothing")
-	d.meets(nil)
-	d.sees("inspect", "completed")
+func inspectStubOperation(d *drill) {
+	wantTexts(d.t, d.runMatching("inspect", exitNotFound), "nothing")
+	d.process(nil)
+	d.runAndExpect("inspect", "completed")
 }
 
 // onlyTheOldClaimIsListed creates two claims and checks that the runbook's list command shows only the one that is
 // older than age.
 func (d *drill) onlyTheOldClaimIsListed(state string, age time.Duration, cfg dedupe.Config) {
-	d.claims(subject, cfg)
+	d.abandonClaim(drillKey, cfg)
 	time.Sleep(2 * time.Minute)
-	d.claims("order-young", cfg)
+	d.abandonClaim("order-young", cfg)
 	time.Sleep(age - time.Minute)
-	d.wantNo(d.sees("--state "+state, subject), "order-young")
+	d.wantAbsent(d.runAndExpect("--state "+state, drillKey), "order-young")
 }
 
 // The long lease simulates a worker that keeps renewing the lease while its handler hangs.
@@ -464,10 +464,10 @@ func aFailedJobIsRedriven(d *drill) {
 		})
 	}
 	deploy(dedupe.Permanent(errReset))
-	d.meets(nil)
-	d.sees("dead-letters", "permanent")
-	d.sees("redrive", "permanent", "it runs again")
+	d.process(nil)
+	d.runAndExpect("dead-letters", "permanent")
+	d.runAndExpect("redrive", "permanent", "it runs again")
 	deploy(nil)
-	d.applies("redrive")
-	d.wantEnd(store.StateCompleted, 0)
+	d.previewAndApply("redrive")
+	d.wantResolved(store.StateCompleted, 0)
 }

@@ -33,7 +33,7 @@ func (prefixCodec) Open(_ context.Context, _ dedupe.Key, sealed, _ []byte) ([]by
 	return sealed[len("sealed"):], nil
 }
 
-func (h *harness) keeping(cfg results.Config) *dedupe.Client {
+func (h *harness) resultClient(cfg results.Config) *dedupe.Client {
 	h.t.Helper()
 	storage, err := results.New(cfg)
 	if err != nil {
@@ -44,15 +44,15 @@ func (h *harness) keeping(cfg results.Config) *dedupe.Client {
 
 // The export includes each record's result, and --remove deletes only records that were exported and have expired.
 func TestExportCopiesBeforeItRemoves(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		big := strings.Repeat("0123456789abcdef", 1000)
-		returns(h, h.keeping(results.Config{}), keyOf("big"), big)
-		returns(h, h.keeping(results.Config{Codec: prefixCodec{}}), keyOf("sealed"), 7)
-		returns(h, h.dedupeClient(dedupe.Config{}), dedupe.Key{Operation: "mail", ID: "other"}, 1)
-		h.wantSays("inspect big -o refund -t acme --result", big[:64])
+		seedResult(h, h.resultClient(results.Config{}), keyOf("big"), big)
+		seedResult(h, h.resultClient(results.Config{Codec: prefixCodec{}}), keyOf("sealed"), 7)
+		seedResult(h, h.dedupeClient(dedupe.Config{}), dedupe.Key{Operation: "mail", ID: "other"}, 1)
+		h.wantText("inspect big -o refund -t acme --result", big[:64])
 		time.Sleep(30 * day)
-		h.leave("young", false, nil)
-		h.leave("lost", true, errReset)
+		h.seed("young", false, nil)
+		h.seed("lost", true, errReset)
 
 		text, printed := h.export("-o refund --result --remove", "all.jsonl")
 		if !strings.Contains(printed, "Wrote 3 records") || !strings.Contains(printed, "Removed 2 expired") {
@@ -69,30 +69,30 @@ func TestExportCopiesBeforeItRemoves(t *testing.T) {
 
 // If a key runs again after it was exported and the new record also expires, --remove must keep the new record, because
 // it is not in the export file.
-func TestRemovalLeavesARecordThatTheFileLacks(t *testing.T) {
+func TestExportDoesNotRemoveRecordMissingFromFile(t *testing.T) {
 	basetest.SkipIfShort(t)
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		h.fillPages()
 		time.Sleep(30 * day)
 		path := filepath.Join(t.TempDir(), "all.jsonl")
-		h.failsHalfWay("export --result --remove " + path)
+		h.runWithFailingScan("export --result --remove " + path)
 		written := linesByKey(t, readFile(t, path+partialSuffix))
 		for id := range written {
-			h.leave(id, false, nil)
+			h.seed(id, false, nil)
 		}
 		time.Sleep(30 * day)
-		h.does("export --result --remove --resume "+path, 0)
+		h.exec("export --result --remove --resume "+path, 0)
 		basetest.WantEqual(t, "items left", len(h.server.Items("claimonce")), len(written))
 	})
 }
 
-func TestAFailedRemovalKeepsTheFile(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		h.leave("old", false, nil)
+func TestExportKeepsFileIfRemovalFails(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.seed("old", false, nil)
 		time.Sleep(30 * day)
 		path := filepath.Join(t.TempDir(), "all.jsonl")
 		h.server.Inject(awstest.FailBefore("DeleteItem", 400, "AccessDeniedException"))
-		if out := h.does("export --result --remove "+path, exitFailed); !strings.Contains(out, "Keep that file") {
+		if out := h.exec("export --result --remove "+path, exitFailed); !strings.Contains(out, "Keep that file") {
 			t.Errorf("got %q, want it to say that the file is complete", out)
 		}
 		basetest.WantEqual(t, "lines", len(linesByKey(t, readFile(t, path))), 1)
@@ -130,9 +130,9 @@ func (h *harness) completeVoided(id string, size int) {
 
 // A record with voided keys must stay in the table to detect duplicates, so --remove only strips its result, labels and
 // provider IDs after exporting them.
-func TestExportStripsWhatNeverExpires(t *testing.T) {
+func TestExportStripsRecordsThatNeverExpire(t *testing.T) {
 	for _, size := range []int{10, 5000} {
-		onCall(t, func(t *testing.T, h *harness) {
+		withCLI(t, func(t *testing.T, h *harness) {
 			h.completeVoided("k", size)
 			if _, printed := h.export("--result --remove", "a.jsonl"); strings.Contains(printed, "never expire") {
 				t.Errorf("got %q, want nothing stripped while the record is still within its window", printed)
@@ -163,9 +163,9 @@ func TestExportStripsWhatNeverExpires(t *testing.T) {
 // one in an accounting system.
 func TestAStrippedRecordWithoutAResultIsNotExportedAgain(t *testing.T) {
 	for _, verb := range []string{"resolve --skip-steps", "terminate --verified"} {
-		onCall(t, func(t *testing.T, h *harness) {
+		withCLI(t, func(t *testing.T, h *harness) {
 			h.void("k")
-			h.does(verb+" k -o refund -t acme --reason looked --yes", 0)
+			h.exec(verb+" k -o refund -t acme --reason looked --yes", 0)
 			time.Sleep(30 * day)
 			if _, printed := h.export("--result --remove", "a.jsonl"); !strings.Contains(printed, "never expire") {
 				t.Fatalf("%s: got %q, want the record stripped", verb, printed)
@@ -178,10 +178,10 @@ func TestAStrippedRecordWithoutAResultIsNotExportedAgain(t *testing.T) {
 	}
 }
 
-func TestPurgeAndExportLeaveOpenWork(t *testing.T) {
+func TestPurgeAndExportKeepUnfinishedRecords(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "all.jsonl")
 	for _, command := range []string{"purge --yes", "export --unfinished --result --remove " + file} {
-		onCall(t, func(t *testing.T, h *harness) {
+		withCLI(t, func(t *testing.T, h *harness) {
 			payout := func(id string, recovery dedupe.Recovery, bank error) {
 				p := consoletest.ThreeStepPayout{
 					Dedupe: h.dedupeClient(dedupe.Config{}), Key: keyOf(id), Recovery: recovery,
@@ -203,7 +203,7 @@ func TestPurgeAndExportLeaveOpenWork(t *testing.T) {
 				dedupe.AtLeastOnce(), fails)
 
 			<-time.After(400 * day)
-			h.does(command, 0)
+			h.exec(command, 0)
 			basetest.WantEqual(t, command+": items", len(h.server.Items("claimonce")), 4)
 			h.wantState(keyOf("unknown"), store.StateUnknown)
 			for _, id := range []string{"partial", "in-doubt", "exhausted"} {

@@ -8,11 +8,11 @@ import (
 )
 
 func TestHelpBeginsWithAnExampleAndTheCommonFlags(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		var check func(cmd *cobra.Command)
 		check = func(cmd *cobra.Command) {
 			name := cmd.CommandPath()
-			help := h.does(strings.TrimPrefix(name, "claimonce")+" --help", exitOK)
+			help := h.exec(strings.TrimPrefix(name, "claimonce")+" --help", exitOK)
 			if !strings.HasPrefix(help, cmd.Short+"\n\nExamples:\n  ") || strings.Contains(help, "[=") {
 				t.Errorf("%s: want an example first, and no [=true|false]:\n%s", name, help)
 			}

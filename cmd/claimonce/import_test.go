@@ -20,7 +20,7 @@ import (
 func (h *harness) runScript(script string) {
 	h.t.Helper()
 	for line := range strings.Lines(script) {
-		args, err := words(strings.TrimSpace(line))
+		args, err := shellArgs(strings.TrimSpace(line))
 		if err != nil {
 			h.t.Fatal(err)
 		}
@@ -30,25 +30,25 @@ func (h *harness) runScript(script string) {
 	}
 }
 
-func TestImportRecordsNewKeysAndNamesTheUnfinishedOnes(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		h.leave("done", true, nil)
-		h.leave("unknown", true, errReset)
-		h.leave("waiting", true, dedupe.NotCommitted(errReset))
-		h.leave("declined", true, dedupe.Permanent(errReset))
+func TestImportRecordsNewKeysAndReportsUnfinishedOnes(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.seed("done", true, nil)
+		h.seed("unknown", true, errReset)
+		h.seed("waiting", true, dedupe.NotCommitted(errReset))
+		h.seed("declined", true, dedupe.Permanent(errReset))
 		h.input = "done\nlost\nunknown\nwaiting\ndeclined\n"
 		const line = "import -o refund -t acme --reason ann's~restore -"
-		before := h.standing()
-		h.does(line, exitRejected)
-		h.does(line+" --json", exitRejected)
-		if h.standing() != before {
+		before := h.snapshot()
+		h.exec(line, exitRejected)
+		h.exec(line+" --json", exitRejected)
+		if h.snapshot() != before {
 			t.Error("the preview modified the table")
 		}
 		code, script, _ := h.run(line + " --yes")
 		basetest.WantEqual(t, "exit code", code, exitRejected)
 		h.runScript(script)
-		h.does(line+" --yes", exitOK)
-		h.does("inspect lost -o refund -t acme", exitOK)
+		h.exec(line+" --yes", exitOK)
+		h.exec("inspect lost -o refund -t acme", exitOK)
 		h.golden("import")
 
 		for id := range strings.FieldsSeq(h.input) {
@@ -61,20 +61,20 @@ func TestImportRecordsNewKeysAndNamesTheUnfinishedOnes(t *testing.T) {
 	})
 }
 
-func TestImportAsFailedClosesEachKeyThatIsNotCompleted(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		h.leave("done", true, nil)
-		h.leave("unknown", true, errReset)
-		h.leave("waiting", true, dedupe.NotCommitted(errReset))
-		h.leave("declined", true, dedupe.Permanent(errReset))
+func TestImportAsTerminatedCoversAllKeysExceptCompletedOnes(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.seed("done", true, nil)
+		h.seed("unknown", true, errReset)
+		h.seed("waiting", true, dedupe.NotCommitted(errReset))
+		h.seed("declined", true, dedupe.Permanent(errReset))
 		h.input = "done\nlost\nunknown\nwaiting\ndeclined\n"
 		const line = "import -o refund -t acme --terminated --reason declined -"
-		h.does(line, exitRejected)
-		h.does("terminate unknown -o refund -t acme --verified --reason not~booked --yes", exitOK)
+		h.exec(line, exitRejected)
+		h.exec("terminate unknown -o refund -t acme --verified --reason not~booked --yes", exitOK)
 		_, script, _ := h.run(line + " --yes")
 		h.runScript(script)
-		h.does(line, exitOK)
-		h.does("inspect lost -o refund -t acme", exitOK)
+		h.exec(line, exitOK)
+		h.exec("inspect lost -o refund -t acme", exitOK)
 		h.golden("import-failed")
 		h.wantState(keyOf("done"), store.StateCompleted)
 		for _, id := range []string{"lost", "unknown", "waiting", "declined"} {
@@ -85,60 +85,60 @@ func TestImportAsFailedClosesEachKeyThatIsNotCompleted(t *testing.T) {
 
 // After a restore, dead letters are older than the imported records, but that must not make them eligible for a
 // redrive.
-func TestALetterFromBeforeTheImportOfItsFailureStays(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		s := openShop(h)
+func TestRedriveSkipsDeadLetterLaterImportedAsTerminated(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		s := newRefundApp(h)
 		s.put(s.queue+"-dlq", "1", deadletter.AttributeReason, deadletter.Permanent,
 			deadletter.AttributeIdentity, `{"operation":"refund","tenant":"acme","key":"order-1"}`)
 		h.input = "order-1\n"
-		h.does("import -o refund -t acme --terminated --reason declined --yes -", exitOK)
-		out := h.does("redrive -o refund --queue refunds --yes", exitRejected)
+		h.exec("import -o refund -t acme --terminated --reason declined --yes -", exitOK)
+		out := h.exec("redrive -o refund --queue refunds --yes", exitRejected)
 		if want := "it is terminated (declined)"; !strings.Contains(out, want) {
 			t.Errorf("got %q, want %q", out, want)
 		}
-		basetest.WantEqual(t, "dead letters", s.dead(), 1)
+		basetest.WantEqual(t, "dead letters", s.dlqDepth(), 1)
 		h.wantState(keyOf("order-1"), store.StateTerminated)
 	})
 }
 
 func TestAKeyImportedAsTerminatedRunsOnlyAfterAnOperatorAllowsIt(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		s := openShop(h)
+	withCLI(t, func(t *testing.T, h *harness) {
+		s := newRefundApp(h)
 		h.input = "order-1\n"
-		h.does("import -o refund -t acme --terminated --reason declined --yes -", exitOK)
+		h.exec("import -o refund -t acme --terminated --reason declined --yes -", exitOK)
 		s.send("order-1")
 		s.work(time.Minute)
-		h.does("redrive -o refund --queue refunds --yes", exitRejected)
+		h.exec("redrive -o refund --queue refunds --yes", exitRejected)
 		s.work(time.Minute)
 		basetest.WantEqual(t, "runs", s.runs["order-1"], 0)
-		basetest.WantEqual(t, "dead letters", s.dead(), 1)
+		basetest.WantEqual(t, "dead letters", s.dlqDepth(), 1)
 
-		h.does("allow-retry order-1 -o refund -t acme --reason owed --yes"+h.seen("order-1"), exitOK)
-		h.does("redrive -o refund --queue refunds --yes", exitOK)
+		h.exec("allow-retry order-1 -o refund -t acme --reason owed --yes"+h.revFlag("order-1"), exitOK)
+		h.exec("redrive -o refund --queue refunds --yes", exitOK)
 		s.work(time.Minute)
 		basetest.WantEqual(t, "runs", s.runs["order-1"], 1)
 		basetest.WantEqual(t, "imported", h.wantState(keyOf("order-1"), store.StateCompleted).Imported, false)
 	})
 }
 
-func TestAPaidListOverrulesAnImportedFailure(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		s := openShop(h)
+func TestImportAsPaidOverridesEarlierImportAsTerminated(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		s := newRefundApp(h)
 		h.input = "order-1\n"
 		const line = "import -o refund -t acme --reason restored --yes -"
-		h.does(line+" --terminated", exitOK)
+		h.exec(line+" --terminated", exitOK)
 		_, script, _ := h.run(line)
 		h.runScript(script)
-		h.does(line, exitOK)
+		h.exec(line, exitOK)
 		s.send("order-1")
 		s.work(time.Minute)
-		basetest.WantEqual(t, "runs and dead letters", s.runs["order-1"]+s.dead(), 0)
+		basetest.WantEqual(t, "runs and dead letters", s.runs["order-1"]+s.dlqDepth(), 0)
 	})
 }
 
-func TestImportRejectsAListThatWouldProtectNothing(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		before := h.standing()
+func TestImportRejectsInvalidFlagsAndKeyLists(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		before := h.snapshot()
 		for _, c := range []struct {
 			flags, list, says string
 			code              int
@@ -153,11 +153,11 @@ func TestImportRejectsAListThatWouldProtectNothing(t *testing.T) {
 			{"-o refund --reason x -t acme", "tenant,key\nacme,a\nother,b\n", "line 3", exitFailed},
 		} {
 			h.input = c.list
-			if out := h.does("import - --yes "+c.flags, c.code); !strings.Contains(out, c.says) {
+			if out := h.exec("import - --yes "+c.flags, c.code); !strings.Contains(out, c.says) {
 				t.Errorf("%s with %q: got %q, want %q", c.flags, c.list, out, c.says)
 			}
 		}
-		if h.standing() != before {
+		if h.snapshot() != before {
 			t.Error("a rejected import modified the table")
 		}
 	})
@@ -165,65 +165,65 @@ func TestImportRejectsAListThatWouldProtectNothing(t *testing.T) {
 
 // The payment happened before the import. An operator who searched only around the import time would find nothing and
 // might approve a second payment.
-func TestTerminateDoesNotDateAPaymentByItsImport(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestTerminateWarnsThatPaymentPredatesImport(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		h.input = "order-1\n"
 		const key = " order-1 -o refund -t acme --reason mistake --yes"
-		h.does("import -o refund -t acme --reason restored --yes -", exitOK)
+		h.exec("import -o refund -t acme --reason restored --yes -", exitOK)
 		for range 2 { // The second iteration runs after a retry was allowed and then revoked.
-			wantTexts(t, h.does("terminate"+key, exitRejected), "the time before the import")
-			h.does("terminate --verified"+key, exitOK)
-			h.does("allow-retry"+key+h.seen("order-1"), exitOK)
-			h.does("resolve"+key, exitOK)
+			wantTexts(t, h.exec("terminate"+key, exitRejected), "the time before the import")
+			h.exec("terminate --verified"+key, exitOK)
+			h.exec("allow-retry"+key+h.revFlag("order-1"), exitOK)
+			h.exec("resolve"+key, exitOK)
 		}
 	})
 }
 
 // Nothing in a record shows that it was restored from a backup, so the warning is always printed.
-func TestThePreviewOfADecisionThatCanPayAgainWarnsOfARestore(t *testing.T) {
-	onCall(t, func(_ *testing.T, h *harness) {
-		h.leave("unknown", true, errReset)
-		h.leave("declined", true, dedupe.Permanent(errReset))
-		h.leave("allowed", true, errReset)
-		h.does("allow-retry allowed -o refund -t acme --reason unpaid --yes", exitOK)
+func TestPreviewWarnsAboutRestoresIfDecisionCouldPayTwice(t *testing.T) {
+	withCLI(t, func(_ *testing.T, h *harness) {
+		h.seed("unknown", true, errReset)
+		h.seed("declined", true, dedupe.Permanent(errReset))
+		h.seed("allowed", true, errReset)
+		h.exec("allow-retry allowed -o refund -t acme --reason unpaid --yes", exitOK)
 		for _, line := range []string{"allow-retry unknown", "allow-retry declined", "terminate allowed --verified"} {
-			h.wantSays(line+" -o refund -t acme --reason unpaid", "docs/restore.md")
+			h.wantText(line+" -o refund -t acme --reason unpaid", "docs/restore.md")
 		}
 	})
 }
 
 // When a default operation is set, resolve can interpret its argument as either a record ID or a key. A customer could
 // choose a key that equals another record's ID, and the command printed by import must still work.
-func TestAKeyThatLooksLikeAnIDDoesNotBlockTheClosingCommand(t *testing.T) {
-	onCall(t, func(_ *testing.T, h *harness) {
-		h.leave("unknown", true, errReset)
-		h.leave(keyOf("unknown").StoreID(), true, nil)
+func TestImportScriptWorksWhenKeyLooksLikeRecordID(t *testing.T) {
+	withCLI(t, func(_ *testing.T, h *harness) {
+		h.seed("unknown", true, errReset)
+		h.seed(keyOf("unknown").StoreID(), true, nil)
 		h.env["CLAIMONCE_OPERATION"] = "refund"
 		h.input = "unknown\n"
 		_, script, _ := h.run("import -t acme --reason restored --yes -")
 		h.runScript(script)
-		h.does("import -t acme --reason restored -", exitOK)
+		h.exec("import -t acme --reason restored -", exitOK)
 	})
 }
 
-// fullLimit is a TenantLimiter that denies new keys to every tenant.
-type fullLimit struct{ made int }
+// denyAllLimiter is a TenantLimiter that denies new keys to every tenant.
+type denyAllLimiter struct{ made int }
 
-func (*fullLimit) Available(string) bool { return false }
+func (*denyAllLimiter) Available(string) bool { return false }
 
-func (l *fullLimit) Consume(string) { l.made++ }
+func (l *denyAllLimiter) Consume(string) { l.made++ }
 
-func (*fullLimit) Reserve(string, time.Duration) (time.Duration, bool) { return time.Hour, false }
+func (*denyAllLimiter) Reserve(string, time.Duration) (time.Duration, bool) { return time.Hour, false }
 
-func TestAnImportedKeyIsADuplicateUnderEachSettingOfTheClaim(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestImportedKeyIsDeduplicatedRegardlessOfClaimSettings(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		readFirst, err := dynamo.New(dynamodb.NewFromConfig(h.aws()), "claimonce", dynamo.Config{ReadFirst: true})
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, limit := openShop(h), &fullLimit{}
+		s, limit := newRefundApp(h), &denyAllLimiter{}
 		h.input = "order-1\n"
-		h.does("import -o refund -t acme --reason restored --yes -", exitOK)
+		h.exec("import -o refund -t acme --reason restored --yes -", exitOK)
 		for name, change := range map[string]func(*consumer.Config){
 			"ReadFirst":     func(cfg *consumer.Config) { cfg.Store = readFirst },
 			"TenantLimiter": func(cfg *consumer.Config) { cfg.TenantLimiter = limit },
@@ -235,17 +235,17 @@ func TestAnImportedKeyIsADuplicateUnderEachSettingOfTheClaim(t *testing.T) {
 			s.send("order-1")
 			s.work(time.Minute)
 			basetest.WantEqual(t, name+": runs", s.runs["order-1"], 0)
-			basetest.WantEqual(t, name+": messages", len(s.server.Messages("refunds"))+s.dead(), 0)
+			basetest.WantEqual(t, name+": messages", len(s.server.Messages("refunds"))+s.dlqDepth(), 0)
 		}
 		basetest.WantEqual(t, "keys counted as new", limit.made, 0)
 	})
 }
 
-func TestKeysFromABodyAreImportedWithoutFlags(t *testing.T) {
-	onEachBroker(t, func(s *shop, flags string, send func(string)) {
-		s.change = fromTheBody
+func TestImportAcceptsBodyDerivedKeysWithoutExtraFlags(t *testing.T) {
+	onEachBroker(t, func(s *refundApp, flags string, send func(string)) {
+		s.change = keyFromBody
 		s.input = "tenant,key\n,ann@example.com/1\n,café 1\n,50%off\n"
-		s.does("import -o refund -t acme --reason restored --yes -", exitOK)
+		s.exec("import -o refund -t acme --reason restored --yes -", exitOK)
 		for _, id := range []string{"ann@example.com/1", "café 1", "50%off", "new"} {
 			send(order(id))
 		}
@@ -260,7 +260,7 @@ func TestKeysFromABodyAreImportedWithoutFlags(t *testing.T) {
 }
 
 func TestImportWritesOnlyInTheActiveRegion(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		old := h.aws()
 		old.Region = "eu-central-1"
 		table, err := dynamo.New(dynamodb.NewFromConfig(old), "claimonce", dynamo.Config{})
@@ -268,21 +268,21 @@ func TestImportWritesOnlyInTheActiveRegion(t *testing.T) {
 			t.Fatal(err)
 		}
 		h.env["CLAIMONCE_AUDIT_TABLE"] = "trail"
-		h.does("table create", exitOK)
+		h.exec("table create", exitOK)
 		// Simulate real AWS, because the active region is not enforced on a local server.
 		h.arn = "arn:aws:sts::123456789012:assumed-role/operator/ann"
 		h.input = "order-1\n"
 		const line = "import -o refund -t acme --reason failover --yes -"
-		if out := h.does(line, exitFailed); !strings.Contains(out, "do not start any workers yet") {
+		if out := h.exec(line, exitFailed); !strings.Contains(out, "do not start any workers yet") {
 			t.Errorf("got %q, want the import stopped", out)
 		}
-		h.does("table activate --yes --reason down", exitOK)
-		h.does(line, exitOK)
+		h.exec("table activate --yes --reason down", exitOK)
+		h.exec(line, exitOK)
 		h.arn = ""
-		s := openShop(h)
+		s := newRefundApp(h)
 		s.send("order-1")
 		s.work(time.Minute)
-		basetest.WantEqual(t, "runs and messages", s.runs["order-1"]+len(s.server.Messages("refunds"))+s.dead(), 0)
+		basetest.WantEqual(t, "runs and messages", s.runs["order-1"]+len(s.server.Messages("refunds"))+s.dlqDepth(), 0)
 		_, printed := h.export("--result --remove", "all.jsonl")
 		if !strings.Contains(printed, "Wrote 1 record ") {
 			t.Errorf("got %q, want only the record exported, not the active-region item", printed)

@@ -25,9 +25,9 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-func (h *harness) wantSays(line string, want ...string) {
+func (h *harness) wantText(line string, want ...string) {
 	h.t.Helper()
-	out := h.does(line, 0)
+	out := h.exec(line, 0)
 	for _, part := range want {
 		if !strings.Contains(out, part) {
 			h.t.Errorf("claimonce %s: got\n%s\nwant %q", line, out, part)
@@ -37,81 +37,81 @@ func (h *harness) wantSays(line string, want ...string) {
 
 // An operation stays on the attention list until it finishes, but the CLI must not tell the operator to resolve it
 // while it is being retried.
-func TestARetryNeedsNoAttention(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestOperationBeingRetriedDoesNotNeedAttention(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		const underWay, list, inspect = "running again", "list", "inspect 4:acme6:refundorder-1"
 		for range engine.DefaultMaxAttempts {
-			h.leave("order-1", false, errors.New("the provider is down"))
+			h.seed("order-1", false, errors.New("the provider is down"))
 		}
-		h.wantSays(list, "the provider is down")
-		h.wantSays(inspect, "a duplicate or a redrive runs it again", "Unless its message was just redriven")
-		h.leave("order-1", false, errors.New("still down"))
-		h.wantSays(list, underWay)
-		h.wantSays(inspect, "It will run again when its message arrives", "don't do the work by hand")
+		h.wantText(list, "the provider is down")
+		h.wantText(inspect, "a duplicate or a redrive runs it again", "Unless its message was just redriven")
+		h.seed("order-1", false, errors.New("still down"))
+		h.wantText(list, underWay)
+		h.wantText(inspect, "It will run again when its message arrives", "don't do the work by hand")
 		_, err := dedupetest.Do(t.Context(), h.dedupeClient(dedupe.Config{}), keyOf("order-1"), []byte("1"),
 			func(context.Context, *dedupe.Operation) (int, error) {
-				h.wantSays(list, underWay)
-				h.wantSays(list+" --json", `"retrying":true`)
-				h.wantSays(inspect, "A worker has claimed it", "Check again when that attempt finishes")
+				h.wantText(list, underWay)
+				h.wantText(list+" --json", `"retrying":true`)
+				h.wantText(inspect, "A worker has claimed it", "Check again when that attempt finishes")
 				return 0, errors.New("permanently down")
 			})
 		if err == nil {
 			t.Fatal("got no error")
 		}
 		time.Sleep(25 * time.Hour) // No further attempt is made during this time.
-		h.wantSays(list, "permanently down")
-		h.wantSays(inspect, "claimonce terminate")
+		h.wantText(list, "permanently down")
+		h.wantText(inspect, "claimonce terminate")
 	})
 }
 
-func TestAllowRetrySaysWhenItRuns(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		h.leave("order-1", true, errReset)
+func TestAllowRetryReportsWhenTheRetryWillRun(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.seed("order-1", true, errReset)
 		time.Sleep(20 * time.Minute)
-		h.wantSays("allow-retry order-1 -o refund -t acme --reason x --yes",
+		h.wantText("allow-retry order-1 -o refund -t acme --reason x --yes",
 			"if still queued, is redelivered after its backoff, usually within an hour")
-		h.wantSays("inspect order-1 -o refund -t acme",
+		h.wantText("inspect order-1 -o refund -t acme",
 			"is redelivered after its backoff, usually within an hour", "on Kafka with --brokers")
 	})
 }
 
 // If a declined operation is retried and declined again, it is still a definite failure. If the decline follows an
 // unknown outcome, however, the operation stays unknown, and the CLI explains why.
-func TestASecondDeclineIsExplained(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		s := openShop(h)
+func TestDeclineAfterUnknownOutcomeStaysUnknownAndIsExplained(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		s := newRefundApp(h)
 		s.down = true
 		s.send("order-declined")
 		s.work(time.Minute)
-		s.wantSays("inspect order-declined -o refund -t acme", "claimonce allow-retry order-declined -o refund -t acme")
-		s.does("allow-retry order-declined -o refund -t acme --reason open --yes", 0)
-		s.does("redrive 4:acme6:refundorder-declined --operation refund --tenant acme --queue refunds --yes", 0)
+		s.wantText("inspect order-declined -o refund -t acme", "claimonce allow-retry order-declined -o refund -t acme")
+		s.exec("allow-retry order-declined -o refund -t acme --reason open --yes", 0)
+		s.exec("redrive 4:acme6:refundorder-declined --operation refund --tenant acme --queue refunds --yes", 0)
 		s.work(time.Minute)
 		s.wantState(keyOf("order-declined"), store.StateFailed)
-		s.does("allow-retry order-declined -o refund -t acme --reason x --yes"+h.seen("order-declined"), 0)
-		s.leave("order-declined", true, errReset)
-		s.does("allow-retry order-declined -o refund -t acme --reason x --yes"+h.seen("order-declined"), 0)
+		s.exec("allow-retry order-declined -o refund -t acme --reason x --yes"+h.revFlag("order-declined"), 0)
+		s.seed("order-declined", true, errReset)
+		s.exec("allow-retry order-declined -o refund -t acme --reason x --yes"+h.revFlag("order-declined"), 0)
 		s.send("order-declined")
 		s.work(time.Minute)
 		s.wantState(keyOf("order-declined"), store.StateUnknown)
-		s.wantSays("list", "the account is closed (but")
-		s.wantSays("inspect order-declined -o refund -t acme",
+		s.wantText("list", "the account is closed (but")
+		s.wantText("inspect order-declined -o refund -t acme",
 			"(but an earlier attempt may have taken effect)", "A retry was allowed earlier and may have run",
 			"until an operator resolves it")
-		s.does("terminate --verified order-declined -o refund -t acme --reason unpaid --yes", 0)
+		s.exec("terminate --verified order-declined -o refund -t acme --reason unpaid --yes", 0)
 		s.wantState(keyOf("order-declined"), store.StateTerminated)
 	})
 }
 
 // allow-retry resets the attempt count, so inspect must make clear that there were attempts before the reset.
-func TestInspectNamesNoSecondAttemptTheFirst(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		h.leave("order-1", true, errReset)
-		h.wantSays("inspect order-1 -o refund -t acme", "attempts          1", "first claim")
-		h.does("allow-retry order-1 -o refund -t acme --reason x --yes", 0)
+func TestInspectShowsThatAllowRetryResetTheAttemptCount(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.seed("order-1", true, errReset)
+		h.wantText("inspect order-1 -o refund -t acme", "attempts          1", "first claim")
+		h.exec("allow-retry order-1 -o refund -t acme --reason x --yes", 0)
 		time.Sleep(time.Minute)
-		h.leave("order-1", true, errReset)
-		out := h.does("inspect order-1 -o refund -t acme", 0)
+		h.seed("order-1", true, errReset)
+		out := h.exec("inspect order-1 -o refund -t acme", 0)
 		const first = "first claim       2000-01-01T00:00:00Z"
 		if !strings.Contains(out, "attempts          1 after allow-retry") || !strings.Contains(out, first) {
 			t.Errorf("want the attempt count marked as reset and the original first claim time:\n%s", out)
@@ -119,17 +119,17 @@ func TestInspectNamesNoSecondAttemptTheFirst(t *testing.T) {
 	})
 }
 
-func TestAResultFromEchoIsShownAsItIs(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		h.leave("order-1", true, errReset)
+func TestInspectShowsResultFromStdinUnescaped(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.seed("order-1", true, errReset)
 		h.input = "{\"ID\":\"re_9\",\n\t\"n\":1}\n"
-		h.does("resolve order-1 -o refund -t acme --skip-steps --reason paid --result - --yes", 0)
-		h.wantSays("inspect order-1 -o refund -t acme --result", "{\"ID\":\"re_9\",  \"n\":1}\n")
+		h.exec("resolve order-1 -o refund -t acme --skip-steps --reason paid --result - --yes", 0)
+		h.wantText("inspect order-1 -o refund -t acme --result", "{\"ID\":\"re_9\",  \"n\":1}\n")
 	})
 }
 
-// recordNamed builds a record in the state with the given display name, which has the form "state" or "state, cause".
-func recordNamed(name string, key dedupe.Key) store.Record {
+// recordInState builds a record in the state with the given display name, which has the form "state" or "state, cause".
+func recordInState(name string, key dedupe.Key) store.Record {
 	now := time.Now()
 	rec := store.Record{
 		Key: key, Schema: store.SchemaVersion, Revision: "r", Fingerprint: "f", CreatedAt: now, Window: 24 * time.Hour,
@@ -200,24 +200,24 @@ func withDerivedState(rec store.Record, state string) store.Record {
 	return rec
 }
 
-func TestAStateHasOneNameInTheDocsOnTheCommandLineAndInTheConsole(t *testing.T) {
+func TestStateNamesMatchAcrossDocsCLIAndConsole(t *testing.T) {
 	statesPage, err := os.ReadFile("../../docs/how-it-works.md")
 	basetest.Must(t, err)
 	rows := regexp.MustCompile("(?m)^\\| `(.+)` \\|.*\\| (yes|no) \\|$").FindAllStringSubmatch(string(statesPage), -1)
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		table, err := dynamo.New(dynamodb.NewFromConfig(h.aws()), "claimonce", dynamo.Config{})
 		basetest.Must(t, err)
 		client := triage.Client{Dedupe: h.dedupeClient(dedupe.Config{})}
 		causes, states := map[triage.WaitCause]bool{}, map[dedupe.State]bool{}
 		for i, row := range rows {
-			name, rec := row[1], recordNamed(row[1], keyOf(strconv.Itoa(i)))
+			name, rec := row[1], recordInState(row[1], keyOf(strconv.Itoa(i)))
 			_, err := table.CompareAndSwap(t.Context(), rec.Key, store.AbsentAt(time.Now()), rec)
 			basetest.Must(t, err)
 			cause, id := client.Advise(rec).Cause, rec.Key.StoreID()
 			causes[cause], states[client.StateOf(rec)] = true, true
 			basetest.WantEqual(t, name+" needs attention", cause.NeedsAttention(), row[2] == "yes")
-			h.wantSays("inspect "+id, "  "+name+"\n")
-			h.wantSays("list --state "+string(client.StateOf(rec)), "  "+withCompletedSteps(name, rec)+"  ")
+			h.wantText("inspect "+id, "  "+name+"\n")
+			h.wantText("list --state "+string(client.StateOf(rec)), "  "+withCompletedSteps(name, rec)+"  ")
 			h.console("", func(b consoletest.BrowserPage) {
 				element := ">" + strings.ToUpper(name[:1]) + name[1:] + "<"
 				b.Get("operation?id=" + url.QueryEscape(id)).WantHTML(element)
@@ -231,8 +231,8 @@ func TestAStateHasOneNameInTheDocsOnTheCommandLineAndInTheConsole(t *testing.T) 
 	})
 }
 
-// payUnder runs one attempt with the given recovery. The handler has a single step, which returns outcome.
-func (h *harness) payUnder(recovery dedupe.Recovery, id string, outcome error) {
+// payWithRecovery runs one attempt with the given recovery. The handler has a single step, which returns outcome.
+func (h *harness) payWithRecovery(recovery dedupe.Recovery, id string, outcome error) {
 	pay := func(context.Context, string) (string, error) { return "re_1", outcome }
 	_, _ = dedupe.Do(h.t.Context(), h.dedupeClient(dedupe.Config{}), keyOf(id), []byte(`{}`), recovery,
 		func(ctx context.Context, op *dedupe.Operation) (string, error) {
@@ -240,10 +240,10 @@ func (h *harness) payUnder(recovery dedupe.Recovery, id string, outcome error) {
 		})
 }
 
-func TestInspectNamesTheChosenRecovery(t *testing.T) {
+func TestInspectShowsTheConfiguredRecovery(t *testing.T) {
 	find := reconcile.Step("pay", workertest.FixedLookup(false, nil))
 	outcomes := map[string]error{"completed": nil, "interrupted": errReset, "failed": dedupe.Permanent(errReset)}
-	onCall(t, func(_ *testing.T, h *harness) {
+	withCLI(t, func(_ *testing.T, h *harness) {
 		for name, c := range map[string]struct {
 			recovery dedupe.Recovery
 			mode     store.RecoveryMode
@@ -256,9 +256,9 @@ func TestInspectNamesTheChosenRecovery(t *testing.T) {
 		} {
 			for ending, outcome := range outcomes {
 				id := name + "-" + ending
-				h.payUnder(c.recovery, id, outcome)
-				h.wantSays("inspect "+id+" -o refund -t acme", "  "+name+"\n")
-				h.wantSays("inspect "+id+" -o refund -t acme --json",
+				h.payWithRecovery(c.recovery, id, outcome)
+				h.wantText("inspect "+id+" -o refund -t acme", "  "+name+"\n")
+				h.wantText("inspect "+id+" -o refund -t acme --json",
 					`"recovery":"`+name+`","recovery_mode":"`+c.mode.String()+`"`)
 				h.console("", func(b consoletest.BrowserPage) {
 					b.Get("operation?id=" + url.QueryEscape(keyOf(id).StoreID())).WantHTML(">" + name + "</dd>")
@@ -268,11 +268,11 @@ func TestInspectNamesTheChosenRecovery(t *testing.T) {
 	})
 }
 
-func TestInspectNamesTheRecoveryOfTheLastClaim(t *testing.T) {
-	onCall(t, func(_ *testing.T, h *harness) {
-		h.payUnder(dedupe.AtLeastOnce(), "order-1", dedupe.NotCommitted(errReset))
-		h.payUnder(dedupe.SameKey(day), "order-1", nil)
-		h.payUnder(dedupe.AtMostOnce(), "order-1", nil) // This is a duplicate, so it does not claim the record.
-		h.wantSays("inspect order-1 -o refund -t acme", "  SameKey\n")
+func TestInspectShowsTheRecoveryOfTheLatestClaim(t *testing.T) {
+	withCLI(t, func(_ *testing.T, h *harness) {
+		h.payWithRecovery(dedupe.AtLeastOnce(), "order-1", dedupe.NotCommitted(errReset))
+		h.payWithRecovery(dedupe.SameKey(day), "order-1", nil)
+		h.payWithRecovery(dedupe.AtMostOnce(), "order-1", nil) // This is a duplicate, so it does not claim the record.
+		h.wantText("inspect order-1 -o refund -t acme", "  SameKey\n")
 	})
 }

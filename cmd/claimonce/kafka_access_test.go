@@ -53,61 +53,61 @@ func (c securedCluster) configureDeadLetters(name, value string) {
 	basetest.Must(c.t, err)
 }
 
-func TestOnlyARedriveNeedsWrite(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestOnlyRedriveRequiresKafkaWritePermission(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		c := openSecuredCluster(h)
-		wantTexts(t, h.does("dead-letters "+c.flags, exitFailed), "grant this user READ on the topic refunds.dead")
+		wantTexts(t, h.exec("dead-letters "+c.flags, exitFailed), "grant this user READ on the topic refunds.dead")
 		c.grant("refunds", kadm.OpDescribe)
 		c.grant("refunds.dead", kadm.OpRead)
 		c.grant("claimonce-redrive-refunds.dead", kadm.OpRead)
-		h.wantSays("dead-letters "+c.flags, "1 to redrive")
-		wantTexts(t, h.does("redrive --yes "+c.flags, exitFailed), "grant this user WRITE on the topic refunds")
+		h.wantText("dead-letters "+c.flags, "1 to redrive")
+		wantTexts(t, h.exec("redrive --yes "+c.flags, exitFailed), "grant this user WRITE on the topic refunds")
 		c.grant("refunds", kadm.OpWrite)
-		h.wantSays("redrive --yes "+c.flags, "redriven to refunds: 1")
+		h.wantText("redrive --yes "+c.flags, "redriven to refunds: 1")
 	})
 }
 
 func TestDoctorChecksTheWorkersACLsOnlyOnRequest(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		c := openSecuredCluster(h)
 		doctor := "doctor " + c.flags
-		wantTexts(t, h.does(doctor, exitFailed), "not authorized to describe the topic refunds")
+		wantTexts(t, h.exec(doctor, exitFailed), "not authorized to describe the topic refunds")
 		c.grant("refunds", kadm.OpDescribe, kadm.OpDescribeConfigs)
 		c.grant("refunds.dead", kadm.OpDescribe, kadm.OpDescribeConfigs)
-		h.wantSays(doctor, "(--as-worker)", "(--group)")
-		h.wantSays(doctor+" --group shop", "not authorized to describe the group shop")
+		h.wantText(doctor, "(--as-worker)", "(--group)")
+		h.wantText(doctor+" --group shop", "not authorized to describe the group shop")
 
 		doctor += " --as-worker"
-		wantTexts(t, h.does(doctor, exitFailed), "the worker cannot READ", "the worker cannot WRITE")
+		wantTexts(t, h.exec(doctor, exitFailed), "the worker cannot READ", "the worker cannot WRITE")
 		c.grant("refunds", kadm.OpRead)
 		c.grant("refunds.dead", kadm.OpWrite)
-		h.wantSays(doctor, "(--group)")
-		wantTexts(t, h.does(doctor+" --group shop", exitFailed), "READ on the group shop")
+		h.wantText(doctor, "(--group)")
+		wantTexts(t, h.exec(doctor+" --group shop", exitFailed), "READ on the group shop")
 		c.grant("shop", kadm.OpRead)
-		h.wantSays(doctor+" --group shop", "the group shop has no offsets for the topic refunds")
+		h.wantText(doctor+" --group shop", "the group shop has no offsets for the topic refunds")
 	})
 }
 
-func TestDoctorSaysWhichTopicSettingsItCouldNotSee(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestDoctorReportsTopicSettingsItCouldNotRead(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		c := openSecuredCluster(h)
 		c.grant("refunds", kadm.OpWrite)
 		c.grant("refunds.dead", kadm.OpRead)
-		notes, passed, _ := strings.Cut(h.does("doctor "+c.flags, 0), "checks passed")
+		notes, passed, _ := strings.Cut(h.exec("doctor "+c.flags, 0), "checks passed")
 		wantTexts(t, notes, "topic refunds were not checked", "topic refunds.dead were not checked")
 		if strings.Contains(passed, "the topic") {
 			t.Errorf("got %s, want no topic among the passed checks", passed)
 		}
 		c.grant("refunds.dead", kadm.OpDescribeConfigs)
 		c.configureDeadLetters("retention.ms", "60000")
-		h.wantSays("doctor "+c.flags, "keeps dead letters for only 1m0s")
+		h.wantText("doctor "+c.flags, "keeps dead letters for only 1m0s")
 		c.configureDeadLetters("cleanup.policy", "compact")
-		wantTexts(t, h.does("doctor "+c.flags, exitFailed), "the topic is compacted")
+		wantTexts(t, h.exec("doctor "+c.flags, exitFailed), "the topic is compacted")
 	})
 }
 
 func TestContradictoryLoginFlagsAreRejected(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		for _, command := range []string{
 			"send order-1 {}", "doctor --dead-letters d", "dead-letters --dead-letters d",
 			"redrive --dead-letters d", "console --dead-letters d",
@@ -124,9 +124,9 @@ func TestContradictoryLoginFlagsAreRejected(t *testing.T) {
 				"--sasl-mechanism AWS_MSK_IAM --sasl-user ann": "omit --sasl-user",
 				"--sasl-user ann":                              "CLAIMONCE_KAFKA_PASSWORD",
 			} {
-				wantTexts(t, h.does(command+"--brokers localhost:1 --topic t "+flags, exitUsage), want)
+				wantTexts(t, h.exec(command+"--brokers localhost:1 --topic t "+flags, exitUsage), want)
 			}
-			wantTexts(t, h.does(command+"--queue refunds --tls-ca ca.pem", exitUsage), "are for Kafka")
+			wantTexts(t, h.exec(command+"--queue refunds --tls-ca ca.pem", exitUsage), "are for Kafka")
 		}
 	})
 }

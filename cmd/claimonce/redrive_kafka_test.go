@@ -47,34 +47,34 @@ func openCluster(h *harness, server []kfake.Opt, opts ...kgo.Opt) (client *kgo.C
 
 // A Kafka dead letter is sent back to its topic only once, no matter how many times the command is run.
 func TestRedriveOnKafka(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		client, brokers := openTopics(h, "refunds", "refunds.dead")
 		for id, reason := range map[string]string{
 			"order-1": deadletter.Exhausted, "order-2": deadletter.MalformedBody,
 		} {
 			h.produceDeadLetter(client, id, reason)
 		}
-		h.does("doctor -o refund --topic refunds --dead-letters refunds.dead --brokers "+brokers, 0)
-		if out := h.does("doctor -o refund --topic refunds --dead-letters none --window 1d --brokers "+brokers,
+		h.exec("doctor -o refund --topic refunds --dead-letters refunds.dead --brokers "+brokers, 0)
+		if out := h.exec("doctor -o refund --topic refunds --dead-letters none --window 1d --brokers "+brokers,
 			exitFailed); !strings.Contains(out, "none") || !strings.Contains(out, "the window of") {
 			t.Errorf("got %s, want both the missing topic and the short window to be reported", out)
 		}
-		out := h.does("doctor -o refund --topic nor --dead-letters none --sample --brokers "+brokers, exitFailed)
+		out := h.exec("doctor -o refund --topic nor --dead-letters none --sample --brokers "+brokers, exitFailed)
 		if !strings.Contains(out, "the topic nor: UNKNOWN") ||
 			!strings.Contains(out, "the topic none: UNKNOWN") || strings.Contains(out, "cannot read") {
 			t.Errorf("got %s, want both missing topics to be reported", out)
 		}
 		line := "redrive -o refund --brokers " + brokers + " --topic refunds --dead-letters refunds.dead"
-		if out := h.does(line, 0); strings.Count(out, "Every consumer group of the topic refunds ") != 1 {
+		if out := h.exec(line, 0); strings.Count(out, "Every consumer group of the topic refunds ") != 1 {
 			t.Errorf("got %s, want one warning about the topic's other groups", out)
 		}
 		for range 2 {
-			h.does(line+" --yes", exitRejected) // The malformed message is skipped.
+			h.exec(line+" --yes", exitRejected) // The malformed message is skipped.
 		}
 		h.wantRedriven(client, "order-1")
-		h.does(line+" --invalid --yes", 0)
+		h.exec(line+" --invalid --yes", 0)
 		h.wantRedriven(client, "order-2")
-		h.does(line, 0)
+		h.exec(line, 0)
 	})
 }
 
@@ -126,41 +126,41 @@ func (s sharedDLQ) wantRecords(eu, us int64) {
 	}
 }
 
-func TestRedriveSendsNoLetterToAnotherTopic(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestRedriveDoesNotSendDeadLettersToTheWrongTopic(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		s := openSharedDLQ(h)
-		out := h.does(s.redrive+" --topic eu --invalid --reason fixed --yes", exitRejected)
+		out := h.exec(s.redrive+" --topic eu --invalid --reason fixed --yes", exitRejected)
 		if want := `the message came from the unlisted topic "us"`; !strings.Contains(out, want) {
 			t.Errorf("got %s, want %q", out, want)
 		}
 		s.wantRecords(1, 0)
 		h.wantRedriven(s.client, "from-eu")
 
-		h.does(s.redrive+" --topic eu,us --yes", exitRejected)
+		h.exec(s.redrive+" --topic eu,us --yes", exitRejected)
 		s.wantRecords(1, 1)
 
-		h.does(s.redrive+" --topic eu,us --renamed-topic gone=eu --yes", 0)
+		h.exec(s.redrive+" --topic eu,us --renamed-topic gone=eu --yes", 0)
 		s.wantRecords(2, 1)
 		h.wantRedriven(s.client, "from-gone")
 	})
 }
 
-func TestRedriveReturnsEachLetterToItsTopic(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestRedriveReturnsEachDeadLetterToItsOriginalTopic(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		s := openSharedDLQ(h)
 		h.produceDeadLetter(s.client, "from-nowhere", deadletter.Exhausted)
 		line := s.redrive + " --topic us --topic eu"
-		out := h.does(line, 0)
+		out := h.exec(line, 0)
 		for _, want := range []string{"2 to redrive, 2 to skip\n1 to eu\n1 to us\n", "original topic is unknown"} {
 			if !strings.Contains(out, want) {
 				t.Errorf("got the preview %s, want %q", out, want)
 			}
 		}
-		h.does(line+" --yes", exitRejected)
+		h.exec(line+" --yes", exitRejected)
 		s.wantRecords(1, 1)
 		h.wantRedriven(s.client, "from-eu")
 
-		h.does(s.redrive+" --topic us from-nowhere --yes", 0)
+		h.exec(s.redrive+" --topic us from-nowhere --yes", 0)
 		s.wantRecords(1, 2)
 
 		cfg := kafka.Config{
@@ -174,8 +174,8 @@ func TestRedriveReturnsEachLetterToItsTopic(t *testing.T) {
 	})
 }
 
-func TestWrongListsOfTopicsAreRejected(t *testing.T) {
-	onCall(t, func(_ *testing.T, h *harness) {
+func TestInvalidTopicListsAreRejected(t *testing.T) {
+	withCLI(t, func(_ *testing.T, h *harness) {
 		const redrive = "redrive -o refund --brokers localhost:1 --dead-letters dead "
 		for _, line := range []string{
 			redrive + "--topic eu,dead",
@@ -185,15 +185,15 @@ func TestWrongListsOfTopicsAreRejected(t *testing.T) {
 			redrive + "--topic eu,us --renamed-topic us=eu",
 			"send --brokers localhost:1 --topic eu,us order-1 {}",
 		} {
-			h.does(line, exitUsage)
+			h.exec(line, exitUsage)
 		}
 	})
 }
 
 func TestDoctorChecksEveryTopic(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		_, brokers := openTopics(h, "eu", "us", "dead")
-		out := h.does("doctor -o refund --topic eu,us,none --dead-letters dead --sample --brokers "+brokers, exitFailed)
+		out := h.exec("doctor -o refund --topic eu,us,none --dead-letters dead --sample --brokers "+brokers, exitFailed)
 		for _, want := range []string{"the topic none: UNKNOWN", "the topic us is empty"} {
 			if !strings.Contains(out, want) {
 				t.Errorf("got %s, want %q", out, want)
@@ -202,8 +202,8 @@ func TestDoctorChecksEveryTopic(t *testing.T) {
 	})
 }
 
-func TestRedriveWarnsOfATombstone(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestRedriveWarnsAboutTombstones(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		client, brokers := openTopics(h, "customers", "refunds.dead")
 		reason := kgo.RecordHeader{Key: deadletter.AttributeReason, Value: []byte(deadletter.MissingKey)}
 		for _, value := range [][]byte{nil, {}} { // Only a nil value is a tombstone; an empty one is not.
@@ -215,9 +215,9 @@ func TestRedriveWarnsOfATombstone(t *testing.T) {
 			}
 		}
 		redrive := "redrive -o refund --topic customers --dead-letters refunds.dead --brokers " + brokers
-		wantTexts(t, h.does(redrive, 0), "set SkipTombstones")
+		wantTexts(t, h.exec(redrive, 0), "set SkipTombstones")
 		for _, line := range []string{redrive, redrive + " --invalid"} {
-			if out := h.does(line, 0); strings.Count(out, "a late tombstone") != 1 {
+			if out := h.exec(line, 0); strings.Count(out, "a late tombstone") != 1 {
 				t.Errorf("%s: got %s, want one warning about a late tombstone", line, out)
 			}
 		}
@@ -241,9 +241,9 @@ func (h *harness) produceDeadLetters(client *kgo.Client, n, size int) {
 	}
 }
 
-func TestRedriveOnKafkaPassesALetterThatStays(t *testing.T) {
+func TestKafkaRedriveTracksProgressPastASkippedDeadLetter(t *testing.T) {
 	basetest.SkipIfShort(t)
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		deadLetters := 500
 		if basetest.Long {
 			deadLetters = 20_000 // Even at this volume, the progress must fit in the offset commit's metadata.
@@ -253,7 +253,7 @@ func TestRedriveOnKafkaPassesALetterThatStays(t *testing.T) {
 		h.produceDeadLetter(client, "stays", deadletter.MalformedBody)
 		h.produceDeadLetters(client, deadLetters, 1)
 		for range 2 {
-			h.does("redrive -o refund --topic refunds --dead-letters refunds.dead --limit 100000 --yes --brokers "+
+			h.exec("redrive -o refund --topic refunds --dead-letters refunds.dead --limit 100000 --yes --brokers "+
 				brokers, exitRejected)
 			ends, err := kadm.NewClient(client).ListEndOffsets(t.Context(), "refunds")
 			if sent := ends["refunds"][0].Offset; err != nil || sent != int64(deadLetters) {
@@ -263,12 +263,12 @@ func TestRedriveOnKafkaPassesALetterThatStays(t *testing.T) {
 	})
 }
 
-func TestRedriveOnKafkaSaysWhenItsMemoryIsFull(t *testing.T) {
+func TestKafkaRedriveReportsUnreadDeadLettersAtMemoryLimit(t *testing.T) {
 	basetest.SkipIfShort(t)
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		client, brokers := openTopics(h, "refunds", "refunds.dead")
 		h.produceDeadLetters(client, 3000, 32<<10)
-		out := h.does("redrive -o refund --topic refunds --dead-letters refunds.dead order-2999 --brokers "+brokers,
+		out := h.exec("redrive -o refund --topic refunds --dead-letters refunds.dead order-2999 --brokers "+brokers,
 			exitRejected)
 		if !strings.Contains(out, "some dead letters were not read") {
 			t.Errorf("got %s, want a warning about the unread dead letters", out)
@@ -276,8 +276,8 @@ func TestRedriveOnKafkaSaysWhenItsMemoryIsFull(t *testing.T) {
 	})
 }
 
-func TestAnotherProgramsDeadLetterStaysByDefault(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestRedriveSkipsDeadLettersFromOtherProgramsByDefault(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		client, brokers := openTopics(h, "refunds", "refunds.dead")
 		envelope := &kgo.Record{
 			Topic: "refunds.dead", Value: []byte(`{"error":"timeout","original":"e30="}`),
@@ -287,11 +287,11 @@ func TestAnotherProgramsDeadLetterStaysByDefault(t *testing.T) {
 		h.produceDeadLetter(client, "order-1", deadletter.MalformedBody)
 		redrive := "redrive " + onKafka + brokers
 		onlyOurs := " --invalid --only " + deadletter.MalformedBody
-		wantTexts(t, h.does(redrive+" --yes", exitRejected), "0 to redrive", "another program wrote it", onlyOurs)
-		h.does(redrive+onlyOurs+" --yes", 0)
+		wantTexts(t, h.exec(redrive+" --yes", exitRejected), "0 to redrive", "another program wrote it", onlyOurs)
+		h.exec(redrive+onlyOurs+" --yes", 0)
 		h.wantRedriven(client, "order-1")
 
-		h.wantSays(redrive+" --invalid --yes", "redrive!", "another program wrote it")
+		h.wantText(redrive+" --invalid --yes", "redrive!", "another program wrote it")
 		h.wantRedriven(client, "old")
 	})
 }

@@ -19,10 +19,10 @@ import (
 )
 
 // A redrive adds attributes, which can push a message over the queue's size limit.
-func TestRedriveGoesOnAfterAMessageThatIsTooLargeExceptInItsGroup(t *testing.T) {
+func TestOversizedMessageBlocksRedriveOnlyForItsGroup(t *testing.T) {
 	for suffix, want := range map[string][]string{"": {"other", "same"}, ".fifo": {"other"}} {
-		onCall(t, func(t *testing.T, h *harness) {
-			w := newWard(h)
+		withCLI(t, func(t *testing.T, h *harness) {
+			w := newSQSEnv(h)
 			w.suffix = suffix
 			w.queue["MaximumMessageSize"] = "1024"
 			if suffix != "" {
@@ -45,7 +45,7 @@ func TestRedriveGoesOnAfterAMessageThatIsTooLargeExceptInItsGroup(t *testing.T) 
 				}
 				time.Sleep(time.Second)
 			}
-			wantTexts(t, h.does("redrive -o refund --yes --queue refunds"+suffix, exitRejected),
+			wantTexts(t, h.exec("redrive -o refund --yes --queue refunds"+suffix, exitRejected),
 				"stays in the dead-letter queue")
 			var got []string
 			for _, m := range h.server.Messages("refunds" + suffix) {
@@ -59,8 +59,8 @@ func TestRedriveGoesOnAfterAMessageThatIsTooLargeExceptInItsGroup(t *testing.T) 
 	}
 }
 
-func TestRedriveOnKafkaGoesOnAfterARecordThatIsTooLargeExceptForItsKey(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestOversizedKafkaRecordBlocksRedriveOnlyForItsKey(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		client, brokers := openTopics(h, "refunds", "refunds.dead")
 		limit := []kadm.AlterConfig{{Name: "max.message.bytes", Value: new("1024")}}
 		if _, err := kadm.NewClient(client).AlterTopicConfigs(t.Context(), limit, "refunds"); err != nil {
@@ -81,7 +81,7 @@ func TestRedriveOnKafkaGoesOnAfterARecordThatIsTooLargeExceptForItsKey(t *testin
 			}
 			time.Sleep(time.Second)
 		}
-		out := h.does("redrive -o refund --topic refunds --dead-letters refunds.dead --yes --brokers "+brokers,
+		out := h.exec("redrive -o refund --topic refunds --dead-letters refunds.dead --yes --brokers "+brokers,
 			exitRejected)
 		wantTexts(t, out, kerr.MessageTooLarge.Message, "would overtake", "redriven to refunds: 1")
 		if !t.Failed() { // Otherwise the poll would wait forever.
@@ -92,7 +92,7 @@ func TestRedriveOnKafkaGoesOnAfterARecordThatIsTooLargeExceptForItsKey(t *testin
 
 // The CLI has to guess whether messages are wrapped in an SNS envelope. Its guess must not prevent raw messages from
 // being redriven.
-func TestRedriveSendsRawAndWrappedDeadLettersAsTheyCame(t *testing.T) {
+func TestRedriveSendsRawAndSNSWrappedMessagesUnchanged(t *testing.T) {
 	const notification = `{"Type":"Notification","TopicArn":"t","MessageId":"m","Message":"1",` +
 		`"MessageAttributes":{"Idempotency-Key":{"Type":"String","Value":"inside"}}}`
 	for _, c := range []struct{ key, body, shown string }{
@@ -100,14 +100,14 @@ func TestRedriveSendsRawAndWrappedDeadLettersAsTheyCame(t *testing.T) {
 		{"outside", notification, "outside"},
 		{"", `{"id":"in the body"}`, "1 to redrive"},
 	} {
-		onCall(t, func(t *testing.T, h *harness) {
-			newWard(h).open()
+		withCLI(t, func(t *testing.T, h *harness) {
+			newSQSEnv(h).open()
 			in := newSQSSendInput("http://aws.invalid/000000000000/refunds-dlq",
 				outgoingMessage{key: c.key, body: c.body})
 			if _, err := awssqs.NewFromConfig(h.aws()).SendMessage(t.Context(), in); err != nil {
 				t.Fatal(err)
 			}
-			wantTexts(t, h.does("redrive -o refund --default-operation refund --queue refunds --yes", 0), c.shown)
+			wantTexts(t, h.exec("redrive -o refund --default-operation refund --queue refunds --yes", 0), c.shown)
 			got := h.server.Messages("refunds")
 			if len(got) != 1 || got[0].Body != c.body || got[0].Attributes[queue.DefaultKeyAttribute] != c.key {
 				t.Errorf("got %+v, want %s with the key attribute %q", got, c.body, c.key)

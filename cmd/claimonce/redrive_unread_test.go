@@ -20,15 +20,15 @@ import (
 const onKafka = "-o refund --topic refunds --dead-letters refunds.dead --brokers "
 
 // addDeadLetter puts a message straight into the dead-letter queue.
-func (s *shop) addDeadLetter(id string) {
+func (s *refundApp) addDeadLetter(id string) {
 	s.t.Helper()
-	s.does("send --queue refunds-dlq -o refund "+id+" 1", 0)
+	s.exec("send --queue refunds-dlq -o refund "+id+" 1", 0)
 }
 
-func TestDeadLettersThatAnotherToolHoldsAreReported(t *testing.T) {
+func TestDeadLettersHeldByAnotherToolAreReported(t *testing.T) {
 	for name, open := range map[string]func(*harness) (flags string){
 		"SQS": func(h *harness) string {
-			openShop(h).addDeadLetter("order-1")
+			newRefundApp(h).addDeadLetter("order-1")
 			return onSQS
 		},
 		"Kafka": func(h *harness) string {
@@ -38,12 +38,12 @@ func TestDeadLettersThatAnotherToolHoldsAreReported(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			onCall(t, func(t *testing.T, h *harness) {
+			withCLI(t, func(t *testing.T, h *harness) {
 				flags := open(h)
 				h.console("--decide "+flags, func(first consoletest.BrowserPage) {
 					first.Get("deadletters").Submit("Poll for messages").WantHTML("order-1").WantAbsent("of about")
 					for _, command := range []string{"dead-letters ", "redrive --yes "} {
-						out := h.does(command+flags, exitRejected)
+						out := h.exec(command+flags, exitRejected)
 						if !strings.Contains(out, "read 0 of about 1") || strings.Contains(out, "letters found") {
 							t.Errorf("got %s, want the held dead letter to be reported", out)
 						}
@@ -52,24 +52,24 @@ func TestDeadLettersThatAnotherToolHoldsAreReported(t *testing.T) {
 						second.Get("deadletters").Submit("Poll for messages").WantText("read 0 of about 1")
 					})
 				})
-				h.does("redrive --yes "+flags, 0)
-				h.wantSays("dead-letters "+flags, "no dead letters found")
+				h.exec("redrive --yes "+flags, 0)
+				h.wantText("dead-letters "+flags, "no dead letters found")
 			})
 		})
 	}
 }
 
 func TestARedriveSendsWhatItCanReadAndFailsForTheRest(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		s := openShop(h)
+	withCLI(t, func(t *testing.T, h *harness) {
+		s := newRefundApp(h)
 		s.addDeadLetter("held")
 		h.console("--decide "+onSQS, func(b consoletest.BrowserPage) {
 			b.Get("deadletters").Submit("Poll for messages")
 			s.addDeadLetter("order-1")
 			s.addDeadLetter("order-2")
 			// This succeeds despite the held message because the only requested key was found.
-			h.wantSays("redrive order-1 --yes "+onSQS, "redriven to refunds: 1")
-			wantTexts(t, h.does("redrive --yes "+onSQS, exitRejected), "redriven to refunds: 1", "read 1 of about 2")
+			h.wantText("redrive order-1 --yes "+onSQS, "redriven to refunds: 1")
+			wantTexts(t, h.exec("redrive --yes "+onSQS, exitRejected), "redriven to refunds: 1", "read 1 of about 2")
 
 			ctx, cancel := context.WithTimeout(t.Context(), sqsCountLag/2)
 			defer cancel()
@@ -79,9 +79,9 @@ func TestARedriveSendsWhatItCanReadAndFailsForTheRest(t *testing.T) {
 	})
 }
 
-func TestALaggingCountOfSQSFailsNoRedrive(t *testing.T) {
-	onCall(t, func(_ *testing.T, h *harness) {
-		openShop(h).addDeadLetter("order-1")
+func TestStaleSQSMessageCountDoesNotFailRedrive(t *testing.T) {
+	withCLI(t, func(_ *testing.T, h *harness) {
+		newRefundApp(h).addDeadLetter("order-1")
 		start := time.Now()
 		h.rewriteResponse = func(_ http.Header, body []byte) []byte {
 			if time.Since(start) > time.Minute {
@@ -89,12 +89,12 @@ func TestALaggingCountOfSQSFailsNoRedrive(t *testing.T) {
 			}
 			return bytes.ReplaceAll(body, []byte(`NotVisible":"`), []byte(`NotVisible":"5`))
 		}
-		h.wantSays("redrive --yes "+onSQS, "waiting up to a minute", "redriven to refunds: 1")
+		h.wantText("redrive --yes "+onSQS, "waiting up to a minute", "redriven to refunds: 1")
 	})
 }
 
-func TestTransactionMarkersAreNoUnreadDeadLetters(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestTransactionMarkersDoNotCountAsUnreadDeadLetters(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		topics := []kfake.Opt{kfake.SeedTopics(1, "refunds", "refunds.dead")}
 		client, brokers := openCluster(h, topics, kgo.TransactionalID("old-consumer"))
 		for _, end := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
@@ -103,17 +103,17 @@ func TestTransactionMarkersAreNoUnreadDeadLetters(t *testing.T) {
 			basetest.Must(t, client.EndTransaction(t.Context(), end))
 		}
 		for range 2 { // The second run starts from a committed offset.
-			h.wantSays("dead-letters "+onKafka+brokers, "1 to redrive")
+			h.wantText("dead-letters "+onKafka+brokers, "1 to redrive")
 		}
 	})
 }
 
-func TestASilentBrokerIsNoEmptyTopic(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestUnresponsiveBrokerIsNotReportedAsEmptyTopic(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		h.kafka = []kgo.Opt{kgo.Dialer(func(ctx context.Context, _, _ string) (net.Conn, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		})}
-		wantTexts(t, h.does("dead-letters "+onKafka+"localhost:1", exitFailed), "could not be counted")
+		wantTexts(t, h.exec("dead-letters "+onKafka+"localhost:1", exitFailed), "could not be counted")
 	})
 }

@@ -31,15 +31,15 @@ const (
 	severalSteps = "### If the handler has several steps"
 )
 
-// A carelessBank is a fake bank that does not deduplicate: it books every request, even if it has seen the key before.
-type carelessBank struct {
+// A nonIdempotentBank is a fake bank that does not deduplicate: it books every request, even if it has seen the key before.
+type nonIdempotentBank struct {
 	mu         sync.Mutex
 	statements map[string]string // CSV statement rows, keyed by step
 	booked     map[string]int    // number of bookings, keyed by order and step
 	sent       map[string]bool   // the keys that the producer sent
 }
 
-func (b *carelessBank) book(order, step, key string) (id string) {
+func (b *nonIdempotentBank) book(order, step, key string) (id string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.booked[order+" "+step]++
@@ -53,7 +53,7 @@ func (b *carelessBank) book(order, step, key string) (id string) {
 }
 
 // find reports whether the queried downstream key was booked. It cannot see bookings made under any other key.
-func (b *carelessBank) find(_ context.Context, q reconcile.Query) (string, bool, error) {
+func (b *nonIdempotentBank) find(_ context.Context, q reconcile.Query) (string, bool, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return "found", strings.Contains(b.statements[noteStep]+b.statements[payStep], q.DownstreamKey), nil
@@ -64,7 +64,7 @@ func (b *carelessBank) find(_ context.Context, q reconcile.Query) (string, bool,
 type restoreDrill struct {
 	*harness
 
-	bank   *carelessBank
+	bank   *nonIdempotentBank
 	worker *dedupe.Client
 	dir    string
 }
@@ -117,8 +117,8 @@ func (d *restoreDrill) skipMaxLatency(order string) {
 	}
 }
 
-// traffic processes new orders in the background until stop is called.
-func (d *restoreDrill) traffic() (stop func()) {
+// startTraffic processes new orders in the background until stop is called.
+func (d *restoreDrill) startTraffic() (stop func()) {
 	var workers sync.WaitGroup
 	var stopping atomic.Bool
 	for w := range 2 {
@@ -149,14 +149,14 @@ func (d *restoreDrill) loseRecords() {
 	d.deliver("failed", failing(noteStep, dedupe.Permanent(errReset)))
 
 	var restore func()
-	stop := d.traffic()
+	stop := d.startTraffic()
 	d.deliver("running", stepFaults{noteStep: func() error {
 		restore = pgtest.DumpSchema(d.t, d.env["CLAIMONCE_POSTGRES"])
 		return nil
 	}})
 	for _, order := range []string{"new-keys", "in-doubt", "failed"} {
 		d.skipMaxLatency(order)
-		d.does("allow-retry -o refund --reason fixed --yes "+order, exitOK)
+		d.exec("allow-retry -o refund --reason fixed --yes "+order, exitOK)
 	}
 	for _, order := range []string{"retryable", "new-keys", "partial", "in-doubt", "failed", "lost"} {
 		d.deliver(order, nil)
@@ -168,11 +168,11 @@ func (d *restoreDrill) loseRecords() {
 	restore()
 	d.wantState(refundKey("lost"), store.StateAbsent)
 	d.wantState(refundKey("failed"), store.StateFailed)
-	d.endLeases()
+	d.expireLeases()
 }
 
-// endLeases expires all leases, simulating the time that a real restore would take.
-func (d *restoreDrill) endLeases() {
+// expireLeases expires all leases, simulating the time that a real restore would take.
+func (d *restoreDrill) expireLeases() {
 	d.wantState(refundKey("running"), store.StateInProgress)
 	for order := range d.bank.sent {
 		rec, err := engine.FromClient(d.worker).Load(d.t.Context(), refundKey(order))
@@ -235,7 +235,7 @@ func (d *restoreDrill) shell(line string) (code int, stderr string) {
 		d.runScript(d.read(filepath.Join(d.dir, script)))
 		return exitOK, ""
 	}
-	args, err := words(line)
+	args, err := shellArgs(line)
 	if err != nil {
 		d.t.Fatal(err)
 	}
@@ -302,7 +302,7 @@ func (d *restoreDrill) resendAll() {
 		}
 		if rec.State != store.StateCompleted && rec.State != store.StateAbsent {
 			seen := " --if-revision " + (&triage.Client{Dedupe: d.worker}).OperatorVisibleRevision(rec)
-			d.does("allow-retry -o refund --reason advised --yes "+order+seen, exitOK)
+			d.exec("allow-retry -o refund --reason advised --yes "+order+seen, exitOK)
 		}
 		d.deliver(order, nil)
 	}
@@ -314,11 +314,11 @@ func newRestoreDrill(t *testing.T) *restoreDrill {
 	if err != nil {
 		t.Fatal(err)
 	}
-	bank := &carelessBank{statements: map[string]string{}, booked: map[string]int{}, sent: map[string]bool{}}
+	bank := &nonIdempotentBank{statements: map[string]string{}, booked: map[string]int{}, sent: map[string]bool{}}
 	return &restoreDrill{harness: h, bank: bank, worker: worker, dir: t.TempDir()}
 }
 
-func TestPostgresRestoreByTheGuidePaysNothingTwice(t *testing.T) {
+func TestPostgresRestoreGuidePreventsDoublePayments(t *testing.T) {
 	d := newRestoreDrill(t)
 	d.loseRecords()
 	d.followGuide()
@@ -337,7 +337,7 @@ func TestPostgresRestoreByTheGuidePaysNothingTwice(t *testing.T) {
 	}
 }
 
-func TestPostgresRestoreByTheGuideForACall(t *testing.T) {
+func TestPostgresRestoreGuideWorksForCallHandlers(t *testing.T) {
 	d := newRestoreDrill(t)
 	statement := "reference,id,status\n"
 	for _, status := range []string{"paid", "pending", "declined"} {

@@ -37,14 +37,14 @@ func typeInTheBody(c *consumer.Config) {
 
 func mailKey(id string) dedupe.Key { return dedupe.Key{Tenant: "acme", Operation: "mail", ID: id} }
 
-func (s *shop) ask(operation, id string) {
+func (s *refundApp) sendOperation(operation, id string) {
 	s.t.Helper()
 	s.put(s.queue, "1", queue.DefaultKeyAttribute, id, queue.DefaultOperationAttribute, operation, "Tenant", "acme")
 }
 
-func (h *harness) wantSilence(line string, unwanted ...string) {
+func (h *harness) wantNoText(line string, unwanted ...string) {
 	h.t.Helper()
-	out := h.does(line, 0)
+	out := h.exec(line, 0)
 	for _, part := range unwanted {
 		if strings.Contains(out, part) {
 			h.t.Errorf("claimonce %s: got\n%s\nwant no %q", line, out, part)
@@ -53,39 +53,39 @@ func (h *harness) wantSilence(line string, unwanted ...string) {
 }
 
 func TestAMovedDeadLetterIsCheckedOnlyAgainstItsOwnOperationsRecord(t *testing.T) {
-	onCall(t, func(_ *testing.T, h *harness) {
-		s := openShop(h)
+	withCLI(t, func(_ *testing.T, h *harness) {
+		s := newRefundApp(h)
 		s.change = withMail
-		s.ask("refund", "order-17")
+		s.sendOperation("refund", "order-17")
 		s.work(time.Minute)
-		s.ask("mail", "order-17")
-		s.ask("order.refund", "order-17")
-		s.overReceive()
+		s.sendOperation("mail", "order-17")
+		s.sendOperation("order.refund", "order-17")
+		s.exhaustReceives()
 		const redrive = "redrive --queue refunds "
-		s.wantSays(redrive+"-o refund", "no dead letters", "different or unknown: 2")
-		s.wantSays(redrive+"-o refund --type order.refund=refund", "it is completed", "1 to redrive, 0 to skip")
-		s.wantSays(redrive+"-o mail", "its record was not found", "1 to redrive, 0 to skip")
-		s.wantSays(redrive+"-o refund -o mail --type order.refund=refund --yes", "OPERATION", "refunds: 2")
+		s.wantText(redrive+"-o refund", "no dead letters", "different or unknown: 2")
+		s.wantText(redrive+"-o refund --type order.refund=refund", "it is completed", "1 to redrive, 0 to skip")
+		s.wantText(redrive+"-o mail", "its record was not found", "1 to redrive, 0 to skip")
+		s.wantText(redrive+"-o refund -o mail --type order.refund=refund --yes", "OPERATION", "refunds: 2")
 		s.work(time.Minute)
 		s.wantState(mailKey("order-17"), store.StateCompleted)
 		basetest.WantEqual(s.t, "refunds", s.runs["order-17"], 1)
 	})
 }
 
-func TestNoRecordIsReadForAMovedLetterWithoutAType(t *testing.T) {
-	onCall(t, func(_ *testing.T, h *harness) {
-		s := openShop(h)
+func TestRecordIsNotLoadedForMovedDeadLetterWithoutType(t *testing.T) {
+	withCLI(t, func(_ *testing.T, h *harness) {
+		s := newRefundApp(h)
 		s.change = typeInTheBody
 		s.put(s.queue, `{"type":"refund"}`, queue.DefaultKeyAttribute, "order-17", "Tenant", "acme")
 		s.work(time.Minute)
 		s.put(s.queue, `{"type":"mail"}`, queue.DefaultKeyAttribute, "order-17", "Tenant", "acme")
-		s.overReceive()
-		s.wantSilence("redrive "+onSQS, "it is completed", "completed")
-		s.wantSilence("redrive --json "+onSQS, `"id"`, `"key_hash"`, `"operation"`)
+		s.exhaustReceives()
+		s.wantNoText("redrive "+onSQS, "it is completed", "completed")
+		s.wantNoText("redrive --json "+onSQS, `"id"`, `"key_hash"`, `"operation"`)
 		// The record is read once the operator specifies the operation.
-		s.wantSays("redrive --default-operation refund "+onSQS, "it is completed")
-		s.wantSays("redrive 4:acme6:refundorder-18 "+onSQS, "no dead letters")
-		s.wantSays("redrive 4:acme6:refundorder-17 --yes "+onSQS,
+		s.wantText("redrive --default-operation refund "+onSQS, "it is completed")
+		s.wantText("redrive 4:acme6:refundorder-18 "+onSQS, "no dead letters")
+		s.wantText("redrive 4:acme6:refundorder-17 --yes "+onSQS,
 			"redrive!", "acme    ?          order-17 ", "any operation on the queue", "add --default-operation",
 			"refunds: 1")
 		s.work(time.Minute)
@@ -93,9 +93,9 @@ func TestNoRecordIsReadForAMovedLetterWithoutAType(t *testing.T) {
 	})
 }
 
-func TestALetterOfAnUnknownTypeIsRedrivenOnceItHasARoute(t *testing.T) {
+func TestDeadLetterOfUnknownTypeRunsAfterItsRouteIsAdded(t *testing.T) {
 	basetest.SkipIfShort(t)
-	onEachBroker(t, func(s *shop, flags string, send func(string)) {
+	onEachBroker(t, func(s *refundApp, flags string, send func(string)) {
 		s.change = func(c *consumer.Config) {
 			typeInTheBody(c)
 			c.Key, c.Routes = consumer.KeyField("/order"), c.Routes[:1]
@@ -103,9 +103,9 @@ func TestALetterOfAnUnknownTypeIsRedrivenOnceItHasARoute(t *testing.T) {
 		send(`{"type":"refund","order":"order-17"}`)
 		send(`{"type":"mail","order":"order-17"}`)
 		s.work(35 * time.Minute)
-		s.wantSays("redrive "+flags, deadletter.UnknownOperation, "0 to redrive, 1 to skip", " --invalid\n")
-		s.wantSilence("redrive --invalid "+flags, "it is completed", "redrive!")
-		s.does("redrive --invalid --yes "+flags, 0)
+		s.wantText("redrive "+flags, deadletter.UnknownOperation, "0 to redrive, 1 to skip", " --invalid\n")
+		s.wantNoText("redrive --invalid "+flags, "it is completed", "redrive!")
+		s.exec("redrive --invalid --yes "+flags, 0)
 		s.change = func(c *consumer.Config) {
 			typeInTheBody(c)
 			c.Key = consumer.KeyField("/order")
@@ -116,9 +116,9 @@ func TestALetterOfAnUnknownTypeIsRedrivenOnceItHasARoute(t *testing.T) {
 }
 
 // During a rolling deploy, a new worker runs the message, and an old one dead-letters its redelivery.
-func TestALetterOfAnUnknownTypeKeepsTheIDThatIsItsKey(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		s := openShop(h)
+func TestDeadLetterOfUnknownTypeKeepsMessageIDUsedAsKey(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		s := newRefundApp(h)
 		newer := func(c *consumer.Config) {
 			withMail(c)
 			c.Routes[0].Key = consumer.MessageIDAsKey()
@@ -128,7 +128,7 @@ func TestALetterOfAnUnknownTypeKeepsTheIDThatIsItsKey(t *testing.T) {
 		s.work(3 * time.Second)
 		s.change, s.down = nil, false
 		s.work(35 * time.Minute)
-		s.wantSays("redrive --invalid --yes "+onSQS, deadletter.UnknownOperation, "refunds: 1")
+		s.wantText("redrive --invalid --yes "+onSQS, deadletter.UnknownOperation, "refunds: 1")
 		s.change = newer
 		s.work(time.Minute)
 		s.wantState(keyOf(first), store.StateCompleted)
@@ -137,46 +137,46 @@ func TestALetterOfAnUnknownTypeKeepsTheIDThatIsItsKey(t *testing.T) {
 }
 
 func TestTheConsoleShowsAQueueWithSeveralOperationsOnce(t *testing.T) {
-	onCall(t, func(_ *testing.T, h *harness) {
-		s := openShop(h)
-		s.ask("mail", "order-17")
-		s.ask("refund", "order-17")
-		s.overReceive()
+	withCLI(t, func(_ *testing.T, h *harness) {
+		s := newRefundApp(h)
+		s.sendOperation("mail", "order-17")
+		s.sendOperation("refund", "order-17")
+		s.exhaustReceives()
 		s.console("--decide -o refund -o mail --queue refunds", func(b consoletest.BrowserPage) {
 			b.Get("").WantText(" 2 dead letters")
 			previewRedrive(b).Submit("Apply to all 2", "reason=fixed", "count=2").WantHTML("2 done")
 		})
-		basetest.WantEqual(s.t, "dead letters", s.dead(), 0)
+		basetest.WantEqual(s.t, "dead letters", s.dlqDepth(), 0)
 	})
 }
 
 func TestContradictoryRoutingFlagsAreRejected(t *testing.T) {
-	onCall(t, func(_ *testing.T, h *harness) {
+	withCLI(t, func(_ *testing.T, h *harness) {
 		for _, flags := range []string{
 			"--default-operation mail", "--type a=mail", "--type a", "--type =refund",
 			"-o mail --type a=mail --type a=refund",
 		} {
-			h.does("redrive "+onSQS+" "+flags, exitUsage)
+			h.exec("redrive "+onSQS+" "+flags, exitUsage)
 		}
 	})
 }
 
-func TestDoctorCountsTheTypesOfASample(t *testing.T) {
-	onCall(t, func(_ *testing.T, h *harness) {
-		s := &shop{harness: h, queue: newWard(h).open()}
+func TestDoctorCountsSampledMessagesByType(t *testing.T) {
+	withCLI(t, func(_ *testing.T, h *harness) {
+		s := &refundApp{harness: h, queue: newSQSEnv(h).open()}
 		for _, name := range []string{"refund", "order.refund", "mail", "invoice"} {
-			s.ask(name, "order-17")
+			s.sendOperation(name, "order-17")
 		}
 		s.send("order-18")
-		s.wantSays("doctor --sample -o mail --type order.refund=refund "+onSQS,
+		s.wantText("doctor --sample -o mail --type order.refund=refund "+onSQS,
 			`2 of 5 messages are for the operation "refund"`, `1 of 5 messages are for the operation "mail"`,
 			`1 of 5 messages have the type "invoice"`, "1 of 5 messages have no attribute Operation-Name")
 	})
 }
 
-func TestDoctorNamesTheOperationWhoseKeysAreDenied(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		newWard(h).open()
+func TestDoctorReportsWhichOperationIsDeniedAccess(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		newSQSEnv(h).open()
 		denied := awstest.FailBefore("PutItem", 400, "AccessDeniedException")
 		denied.Match = func(call awstest.Call) bool { return strings.Contains(string(call.Body), "4:mail") }
 		h.server.Inject(denied)

@@ -32,78 +32,78 @@ func TestStatementRunbookResolvesUnknownPayments(t *testing.T) {
 	runbook{commands: commands, mayScan: true}.run(t, aStatementResolvesSteps, aStatementResolvesCallsWithoutTenants)
 }
 
-func aStatementResolvesSteps(d *drill) { d.resolvesFromStatement("acme") }
+func aStatementResolvesSteps(d *drill) { d.resolveFromStatement("acme") }
 
 func aStatementResolvesCallsWithoutTenants(d *drill) {
-	d.own["pay-back"] = "refund"
+	d.argValues["pay-back"] = "refund"
 	d.deploy(func(c *consumer.Config) {
 		c.Tenant = consumer.TenantSource{}
 		c.Handler = consumer.Call(func(ctx context.Context, key string, _ int) (string, error) {
 			return d.callProvider(ctx, key)
 		})
 	})
-	d.resolvesFromStatement("")
+	d.resolveFromStatement("")
 }
 
-func (d *drill) resolvesFromStatement(tenant string) {
-	d.leavesUnknownPaymentsAndAStatement()
-	report := d.comparesAsJSON()
-	basetest.WantEqual(d.t, "unpaid keys while a booked one is unknown", d.listsUnpaid(report), "")
+func (d *drill) resolveFromStatement(tenant string) {
+	d.seedUnknownPayments()
+	report := d.compareAsJSON()
+	basetest.WantEqual(d.t, "unpaid keys while a booked one is unknown", d.listUnpaid(report), "")
 
-	args, err := words(d.runsShell(map[string]string{"found.jsonl": report}, "resolve.sh",
+	args, err := shellArgs(d.runShell(map[string]string{"found.jsonl": report}, "resolve.sh",
 		"booked=", "decide=", "jq -r"))
 	basetest.Must(d.t, err)
 	if code, _, stderr := d.runArgs(d.t.Context(), args); code != 0 {
 		d.t.Fatalf("%q: got exit %d, want 0\n%s", args, code, stderr)
 	}
-	d.own["unpaid.txt"] = d.linesFile("unpaid.txt", d.listsUnpaid(d.comparesAsJSON()))
-	d.types("allow-retry", exitRejected, "--apply") // The late payment is skipped.
-	d.types("redrive", exitRejected, "--apply")
-	d.emptiesTheQueue()
+	d.argValues["unpaid.txt"] = d.linesFile("unpaid.txt", d.listUnpaid(d.compareAsJSON()))
+	d.runMatching("allow-retry", exitRejected, "--apply") // The late payment is skipped.
+	d.runMatching("redrive", exitRejected, "--apply")
+	d.drainQueue()
 
 	key := func(id string) dedupe.Key { return dedupe.Key{Tenant: tenant, Operation: "refund", ID: id} }
 	d.wantState(key("early"), store.StateUnknown)
 	d.wantState(key("late"), store.StateUnknown)
 	d.wantState(key("unpaid"), store.StateCompleted)
 	d.wantState(key("booked"), store.StateCompleted)
-	d.wantSays("inspect --result "+key("booked").StoreID(), "re_500")
+	d.wantText("inspect --result "+key("booked").StoreID(), "re_500")
 	basetest.WantEqual(d.t, "payments", d.payments, 4)
 }
 
-// leavesUnknownPaymentsAndAStatement creates four refunds with unknown outcomes and writes a bank statement. The
+// seedUnknownPayments creates four refunds with unknown outcomes and writes a bank statement. The
 // refunds "early" and "late" were paid but do not appear on the statement.
-func (d *drill) leavesUnknownPaymentsAndAStatement() {
+func (d *drill) seedUnknownPayments() {
 	leave := func(id string, response error) {
 		d.response = response
 		d.send(id)
-		d.emptiesTheQueue()
+		d.drainQueue()
 		d.response = nil
 	}
 	leave("early", errResponseLost)
 	time.Sleep(25 * time.Hour)
-	d.own["2026-06-01"] = time.Now().UTC().Format(time.DateOnly)
+	d.argValues["2026-06-01"] = time.Now().UTC().Format(time.DateOnly)
 	leave("booked", errResponseLost)
-	d.own["bank.csv"] = d.linesFile("bank.csv", "ID,Status,Reference", "re_500,paid,"+d.providerKey)
+	d.argValues["bank.csv"] = d.linesFile("bank.csv", "ID,Status,Reference", "re_500,paid,"+d.providerKey)
 	leave("unpaid", errRequestLost)
-	d.own[exampleTime] = listTime()
+	d.argValues[exampleTime] = listTime()
 	leave("late", errResponseLost)
 	time.Sleep(48 * time.Hour)
-	d.own["2026-06-03"] = time.Now().UTC().Format(time.DateOnly)
+	d.argValues["2026-06-03"] = time.Now().UTC().Format(time.DateOnly)
 }
 
-// comparesAsJSON runs compare and returns its JSON output without the summary, which is written to standard error.
-func (d *drill) comparesAsJSON() string {
-	lines, _, _ := strings.Cut(d.sees("claimonce compare"), "Read ")
+// compareAsJSON runs compare and returns its JSON output without the summary, which is written to standard error.
+func (d *drill) compareAsJSON() string {
+	lines, _, _ := strings.Cut(d.runAndExpect("claimonce compare"), "Read ")
 	return lines
 }
 
-func (d *drill) listsUnpaid(report string) string {
-	inputs := map[string]string{"found.jsonl": report, "unknown.jsonl": d.sees("claimonce list")}
-	return d.runsShell(inputs, "unpaid.txt", "rows=", "jq -nr")
+func (d *drill) listUnpaid(report string) string {
+	inputs := map[string]string{"found.jsonl": report, "unknown.jsonl": d.runAndExpect("claimonce list")}
+	return d.runShell(inputs, "unpaid.txt", "rows=", "jq -nr")
 }
 
-// runsShell runs the runbook lines that match parts as a shell script, and returns the contents of the output file.
-func (d *drill) runsShell(inputs map[string]string, output string, parts ...string) string {
+// runShell runs the runbook lines that match parts as a shell script, and returns the contents of the output file.
+func (d *drill) runShell(inputs map[string]string, output string, parts ...string) string {
 	d.t.Helper()
 	dir := d.t.TempDir()
 	for name, text := range inputs {
@@ -113,7 +113,7 @@ func (d *drill) runsShell(inputs map[string]string, output string, parts ...stri
 	for _, part := range parts {
 		line := d.pick(part)
 		d.ran[line] = true
-		script = append(script, strings.ReplaceAll(line, "2026-06-01", d.own["2026-06-01"]))
+		script = append(script, strings.ReplaceAll(line, "2026-06-01", d.argValues["2026-06-01"]))
 	}
 	cmd := exec.CommandContext(d.t.Context(), "sh", "-ec", strings.Join(script, "\n"))
 	cmd.Dir = dir

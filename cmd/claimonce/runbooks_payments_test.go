@@ -5,22 +5,22 @@ import "github.com/claimonce/claimonce/store"
 // plainTerminate picks the terminate command that has neither --verified nor --queued.
 const plainTerminate = "refund --reason 'canceled'"
 
-func aTriedPaymentIsCanceled(d *drill) {
-	d.meetsBriefly(errForbidden)
-	d.applies(plainTerminate)
-	d.wantEnd(store.StateTerminated, 0)
+func anAttemptedPaymentIsCanceled(d *drill) {
+	d.processBriefly(errForbidden)
+	d.previewAndApply(plainTerminate)
+	d.wantResolved(store.StateTerminated, 0)
 }
 
 func aQueuedPaymentIsCanceled(d *drill) {
-	d.send(subject)
-	d.applies("--queued")
-	d.wantEnd(store.StateTerminated, 0)
+	d.send(drillKey)
+	d.previewAndApply("--queued")
+	d.wantResolved(store.StateTerminated, 0)
 }
 
 func anUnknownPaymentIsPaidByHand(d *drill) {
-	d.meets(errRequestLost)
-	d.applies("--verified")
-	d.applies("paid by check")
-	d.send(subject)
-	d.wantEnd(store.StateCompleted, 0)
+	d.process(errRequestLost)
+	d.previewAndApply("--verified")
+	d.previewAndApply("paid by check")
+	d.send(drillKey)
+	d.wantResolved(store.StateCompleted, 0)
 }

@@ -32,9 +32,9 @@ func TestCompareAndExportKeepUpWithALargeTable(t *testing.T) {
 	for _, command := range []string{"compare", "jsonl", "csv"} {
 		for _, records := range []int64{400_000, 1_200_000, targetRecords} {
 			t.Run(fmt.Sprint(command, "/", records), func(t *testing.T) {
-				onCall(t, func(t *testing.T, h *harness) {
-					h.grow(records)
-					took := h.timeScan(h.nightly(command, records), records)
+				withCLI(t, func(t *testing.T, h *harness) {
+					h.growTable(records)
+					took := h.timeScan(h.nightlyCommand(command, records), records)
 					used := h.large.Usage()
 					scaled := time.Duration(float64(took) / float64(used.Records) * targetRecords).Round(time.Minute)
 					t.Logf("%d records in %v with %d readers; 500 million take %v",
@@ -55,15 +55,15 @@ func (h *harness) timeScan(line string, records int64) time.Duration {
 	if records == targetRecords {
 		h.interruptAfter(5*time.Second, line)
 	} else {
-		h.does(line+" --rate 92593", exitOK)
+		h.exec(line+" --rate 92593", exitOK)
 		basetest.WantEqual(h.t, "records read", h.large.Usage().Records, records)
 	}
 	return time.Since(began)
 }
 
-// nightly returns the command line for a nightly compare or export. The export writes every record, which is the most
+// nightlyCommand returns the command line for a nightly compare or export. The export writes every record, which is the most
 // expensive case.
-func (h *harness) nightly(command string, records int64) string {
+func (h *harness) nightlyCommand(command string, records int64) string {
 	if command != "compare" {
 		return "export --result " + filepath.Join(h.t.TempDir(), "all."+command)
 	}

@@ -18,21 +18,21 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-func TestPurgeTellsHowToGoOn(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestPurgePreviewsAndDeletesOnlyExpiredRecords(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		for i := range 5 {
-			h.leave(fmt.Sprint("k", i), false, nil)
+			h.seed(fmt.Sprint("k", i), false, nil)
 		}
 		time.Sleep(30 * 24 * time.Hour)
-		h.leave("young", false, nil)
+		h.seed("young", false, nil)
 		items := func() int { return len(h.server.Items("claimonce")) }
-		if out := h.does("purge", 0); !strings.Contains(out, "5 expired") || items() != 6 {
+		if out := h.exec("purge", 0); !strings.Contains(out, "5 expired") || items() != 6 {
 			t.Errorf("got %q and %d items, want 5 reported as expired and none deleted", out, items())
 		}
 		remove := h.server.Inject(awstest.FailBefore("DeleteItem", 400, "AccessDeniedException"))
-		h.does("purge --yes", exitFailed)
+		h.exec("purge --yes", exitFailed)
 		remove()
-		if out := h.does("purge --yes", 0); !strings.Contains(out, "5 deleted") || items() != 1 {
+		if out := h.exec("purge --yes", 0); !strings.Contains(out, "5 deleted") || items() != 1 {
 			t.Errorf("got %q and %d items, want all but one deleted", out, items())
 		}
 	})
@@ -53,35 +53,35 @@ func (h *harness) fillPages() {
 	}
 }
 
-// failsHalfWay runs a command whose scan fails after the first page.
-func (h *harness) failsHalfWay(line string) string {
+// runWithFailingScan runs a command whose scan fails after the first page.
+func (h *harness) runWithFailingScan(line string) string {
 	h.t.Helper()
 	second := awstest.FailBefore("Scan", 400, "AccessDeniedException")
 	second.Match = func(c awstest.Call) bool { return strings.Contains(string(c.Body), "ExclusiveStartKey") }
 	defer h.server.Inject(second)()
-	return h.does(line, exitFailed)
+	return h.exec(line, exitFailed)
 }
 
 // An interrupted purge prints its position so that the next run can resume from there.
-func TestALongRunGoesOnWhereItStopped(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestInterruptedPurgeResumesWhereItStopped(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		h.fillPages()
 		time.Sleep(30 * 24 * time.Hour)
-		out := h.failsHalfWay("purge --yes")
+		out := h.runWithFailingScan("purge --yes")
 		_, from, ok := strings.Cut(out, "continue with ")
 		if !ok {
 			t.Fatalf("got %q, want instructions for resuming", out)
 		}
-		h.does("purge --yes "+strings.TrimSpace(from), 0)
+		h.exec("purge --yes "+strings.TrimSpace(from), 0)
 		if n := len(h.server.Items("claimonce")); n != 0 {
 			t.Errorf("%d items are left, want none", n)
 		}
 	})
 }
 
-// grow adds the given number of synthetic completed refunds to the table, plus a real one that serves as their
+// growTable adds the given number of synthetic completed refunds to the table, plus a real one that serves as their
 // template.
-func (h *harness) grow(records int64) {
+func (h *harness) growTable(records int64) {
 	h.t.Helper()
 	h.large = largetable.New(h.server.Client().Transport)
 	_, err := dedupetest.Do(h.t.Context(), h.dedupeClient(dedupe.Config{}), keyOf(largetable.TemplateID), []byte("1"),
@@ -115,9 +115,9 @@ func (h *harness) scanningCommands() map[string]int {
 	}
 }
 
-func TestALargeScanFirstPrintsItsTimeAndCost(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		h.grow(500_000_000)
+func TestLargeScanPrintsTimeAndCostEstimateFirst(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.growTable(500_000_000)
 		for line := range h.scanningCommands() {
 			wantTexts(t, h.interruptAfter(time.Millisecond, line), "about 500000000 items", "time: 90m", "$3.23")
 		}
@@ -126,27 +126,27 @@ func TestALargeScanFirstPrintsItsTimeAndCost(t *testing.T) {
 
 func TestScansSurviveFiveMinutesOfErrors(t *testing.T) {
 	basetest.SkipIfShort(t)
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		h.fillPages()
 		for line, code := range h.scanningCommands() {
 			outage := awstest.FailBefore("Scan", 500, "InternalServerError")
 			outage.Match = func(c awstest.Call) bool { return strings.Contains(string(c.Body), "ExclusiveStartKey") }
 			time.AfterFunc(5*time.Minute, h.server.Inject(outage))
-			wantTexts(t, h.does(line, code), "retrying a page")
+			wantTexts(t, h.exec(line, code), "retrying a page")
 		}
 	})
 }
 
-func TestAParallelExportResumesWithEachRecordOnce(t *testing.T) {
+func TestResumedParallelExportWritesEachRecordOnce(t *testing.T) {
 	basetest.SkipIfShort(t)
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		const records = 20_000
-		h.grow(records)
+		h.growTable(records)
 		h.large.SetReportedSize(400_000) // four segments
 		path := filepath.Join(t.TempDir(), "all.csv")
 		h.interruptAfter(150*time.Millisecond, "export --rate 0 "+path)
 		h.interruptAfter(220*time.Millisecond, "export --rate 0 --resume "+path)
-		h.wantSays("export --resume "+path, "Wrote 20001 records")
+		h.wantText("export --resume "+path, "Wrote 20001 records")
 		rows := slices.Sorted(strings.Lines(readFile(t, path)))
 		basetest.WantEqual(t, "rows with header and template", len(rows), records+2)
 		basetest.WantEqual(t, "distinct rows", len(slices.Compact(rows)), records+2)
@@ -154,14 +154,14 @@ func TestAParallelExportResumesWithEachRecordOnce(t *testing.T) {
 	})
 }
 
-func TestAScanTakesHalfOfALimitedReadThroughput(t *testing.T) {
+func TestScanUsesHalfOfTheTableReadLimit(t *testing.T) {
 	const perRequest = `"BillingModeSummary":{"BillingMode":"PAY_PER_REQUEST"},`
 	for billing, want := range map[string]string{
 		`"ProvisionedThroughput":{"ReadCapacityUnits":250}`:             "time: 100m",
 		perRequest + `"OnDemandThroughput":{"MaxReadRequestUnits":500}`: "time: 50m",
 		perRequest + `"OnDemandThroughput":{"MaxReadRequestUnits":-1}`:  "time: 4m",
 	} {
-		onCall(t, func(t *testing.T, h *harness) {
+		withCLI(t, func(t *testing.T, h *harness) {
 			h.rewriteResponse = func(header http.Header, body []byte) []byte {
 				if !bytes.Contains(body, []byte("ItemCount")) {
 					return body
@@ -169,7 +169,7 @@ func TestAScanTakesHalfOfALimitedReadThroughput(t *testing.T) {
 				header.Del("X-Amz-Crc32")
 				return []byte(`{"Table":{"ItemCount":6000000,"TableSizeBytes":6144000000,` + billing + "}}")
 			}
-			wantTexts(t, h.does("list --state failed", exitOK), want)
+			wantTexts(t, h.exec("list --state failed", exitOK), want)
 		})
 	}
 }

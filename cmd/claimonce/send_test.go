@@ -15,21 +15,21 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestSendDeliversEachRepeatWithKeyAndTenant(t *testing.T) {
+func TestSendDeliversDuplicatesWithKeyAndTenant(t *testing.T) {
 	t.Parallel()
 	for name, attributes := range map[string]map[string]string{"mail": nil, "mail.fifo": {"FifoQueue": "true"}} {
-		onCall(t, func(t *testing.T, h *harness) {
+		withCLI(t, func(t *testing.T, h *harness) {
 			line, client := "send -t acme --queue "+name+" user-17 hello", sqs.NewFromConfig(h.aws())
-			h.does(line, exitFailed) // The queue does not exist yet.
+			h.exec(line, exitFailed) // The queue does not exist yet.
 			q, err := client.CreateQueue(t.Context(), &sqs.CreateQueueInput{QueueName: &name, Attributes: attributes})
 			if err != nil {
 				t.Fatal(err)
 			}
-			h.does("send --queue "+name+" user-17", exitUsage)
-			h.does("send user-17 hello", exitUsage)
-			h.does(line, 0)
-			h.does(line, 0)
-			h.does("send --queue "+name+" {}", 0)
+			h.exec("send --queue "+name+" user-17", exitUsage)
+			h.exec("send user-17 hello", exitUsage)
+			h.exec(line, 0)
+			h.exec(line, 0)
+			h.exec("send --queue "+name+" {}", 0)
 			out, err := client.ReceiveMessage(t.Context(), &sqs.ReceiveMessageInput{
 				QueueUrl: q.QueueUrl, MaxNumberOfMessages: 10, MessageAttributeNames: []string{"All"},
 			})
@@ -46,12 +46,12 @@ func TestSendDeliversEachRepeatWithKeyAndTenant(t *testing.T) {
 }
 
 func TestSendOnKafka(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		client, brokers := openTopics(h, "mail")
-		h.does("send --topic mail user-17 hello", exitUsage)
-		h.does("send --queue mail --topic mail --brokers "+brokers+" user-17 hello", exitUsage)
-		h.does("send --topic none --brokers "+brokers+" user-17 hello", exitFailed)
-		h.does("send -t acme --topic mail --brokers "+brokers+" user-17 hello", 0)
+		h.exec("send --topic mail user-17 hello", exitUsage)
+		h.exec("send --queue mail --topic mail --brokers "+brokers+" user-17 hello", exitUsage)
+		h.exec("send --topic none --brokers "+brokers+" user-17 hello", exitFailed)
+		h.exec("send -t acme --topic mail --brokers "+brokers+" user-17 hello", 0)
 		m := client.PollFetches(t.Context()).Records()[0]
 		const want = "user-17 hello [{Idempotency-Key user-17} {Tenant acme}]"
 		if got := fmt.Sprintf("%s %s %s", m.Key, m.Value, m.Headers); got != want {
@@ -60,28 +60,28 @@ func TestSendOnKafka(t *testing.T) {
 	})
 }
 
-func TestSendNamesAnOperationOnlyIfItsFlagDoes(t *testing.T) {
+func TestSendTakesOperationFromFlagButNotFromEnvironment(t *testing.T) {
 	basetest.SkipIfShort(t)
-	onEachBroker(t, func(s *shop, flags string, _ func(string)) {
+	onEachBroker(t, func(s *refundApp, flags string, _ func(string)) {
 		s.env["CLAIMONCE_OPERATION"] = "mail"
 		to := strings.NewReplacer("-o refund", "", "--dead-letters refunds.dead", "").Replace(flags)
-		s.does("send "+to+" unnamed 1", 0)
-		s.does("send -o mail "+to+" named 1", 0)
+		s.exec("send "+to+" unnamed 1", 0)
+		s.exec("send -o mail "+to+" named 1", 0)
 		s.work(35 * time.Minute) // This worker has no routes.
 		s.wantState(keyOf("unnamed"), store.StateCompleted)
 		s.wantState(keyOf("named"), store.StateAbsent)
 
 		// The operation name must survive the retries, dead-lettering and the redrive.
-		s.does("redrive --invalid --yes "+flags, 0)
+		s.exec("redrive --invalid --yes "+flags, 0)
 		s.change = withMail
 		s.work(time.Minute)
 		s.wantState(mailKey("named"), store.StateCompleted)
 	})
 }
 
-func TestAMessageWithTenAttributesKeepsItsOperationsName(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		s := openShop(h)
+func TestMessageWithTenAttributesKeepsItsOperationName(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		s := newRefundApp(h)
 		ten := []string{"Operation-Name", "mail", "Idempotency-Key", "order-17"}
 		for _, name := range "abcdefgh" {
 			ten = append(ten, string(name), strings.Repeat("longer than the name ", 2))
@@ -90,7 +90,7 @@ func TestAMessageWithTenAttributesKeepsItsOperationsName(t *testing.T) {
 		s.work(35 * time.Minute)
 		basetest.WantEqual(t, "dead letter's operation",
 			s.server.Messages("refunds-dlq")[0].Attributes["Operation-Name"], "mail")
-		s.does("redrive --invalid --yes -o mail --queue refunds", 0)
+		s.exec("redrive --invalid --yes -o mail --queue refunds", 0)
 		basetest.WantEqual(t, "redriven message's operation",
 			s.server.Messages("refunds")[0].Attributes["Operation-Name"], "mail")
 		s.change = withMail

@@ -49,7 +49,7 @@ func (b *bank) post(operation, id string, cents int) {
 func TestASharedNameIsFixedByRenamingANewWorker(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		b.post("refund", "order-1", 1200)
-		wantTexts(t, b.does("redrive --queue refunds --yes", exitRejected), deadletter.OperationNameShared)
+		wantTexts(t, b.exec("redrive --queue refunds --yes", exitRejected), deadletter.OperationNameShared)
 		b.redriveAll(0) // Redriving before the rename does not help, but the message is not lost.
 		b.wantPaid()
 
@@ -60,7 +60,7 @@ func TestASharedNameIsFixedByRenamingANewWorker(t *testing.T) {
 		b.redriveAll(0) // The dead letter still carries the old operation name.
 		b.post("refund", "order-1", 1200)
 		b.wantPaid(1200)
-		basetest.WantEqual(t, "dead letters", b.dead(), 0)
+		basetest.WantEqual(t, "dead letters", b.dlqDepth(), 0)
 	})
 }
 
@@ -68,10 +68,10 @@ func TestASharedNameIsFixedByRenamingTheRoute(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		b.order("order-0", 500)
 		b.post("refund", "order-1", 1200)
-		b.wantSays("redrive --queue refunds", deadletter.OperationNameShared, "runbooks.md#claimoncedeadletters")
+		b.wantText("redrive --queue refunds", deadletter.OperationNameShared, "runbooks.md#claimoncedeadletters")
 
 		for range 2 { // In the second round, the dead letter comes from the client's retry.
-			basetest.WantEqual(t, "dead letters", b.dead(), 1)
+			basetest.WantEqual(t, "dead letters", b.dlqDepth(), 1)
 			b.order("order-1-v2", 1200)
 			purge := &awssqs.PurgeQueueInput{QueueUrl: new(b.queue + "-dlq")}
 			_, err := awssqs.NewFromConfig(b.aws()).PurgeQueue(t.Context(), purge)
@@ -82,12 +82,12 @@ func TestASharedNameIsFixedByRenamingTheRoute(t *testing.T) {
 		b.post("accept-refund", "order-2", 3000)
 		b.order("order-0", 500)
 		b.wantPaid(500, 1200, 3000)
-		basetest.WantEqual(t, "dead letters", b.dead(), 0)
+		basetest.WantEqual(t, "dead letters", b.dlqDepth(), 0)
 	})
 }
 
 // The refund was paid under a new key, but the original dead letter was never deleted. A redrive must not pay it again.
-func TestALetterOfASharedNameStaysOnceTheRoutesRecordExpires(t *testing.T) {
+func TestSharedNameDeadLetterIsSkippedAfterRouteRecordExpires(t *testing.T) {
 	withBank(t, func(_ *testing.T, b *bank) {
 		b.post("refund", "order-1", 1200)
 		b.order("order-1-v2", 1200)
@@ -120,7 +120,7 @@ func (b *bank) produce(operation, id string, cents int) dedupe.State {
 	return status.State
 }
 
-func TestAProducersRecordIsNeverWorkDone(t *testing.T) {
+func TestProducerRecordIsNotReportedAsCompletedWork(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		basetest.WantEqual(t, "state", b.produce("refund", "order-1", 1200), dedupe.StateEnqueued)
 		b.wantPaid()
@@ -128,17 +128,17 @@ func TestAProducersRecordIsNeverWorkDone(t *testing.T) {
 			"inspect order-1 -o refund -t acme": "SendTx wrote this record",
 			"redrive --queue refunds":           "SendTx uses this worker's operation name",
 		} {
-			out := b.does(command, 0)
+			out := b.exec(command, 0)
 			if !strings.Contains(out, want) || regexp.MustCompile(`\bdone\b|took effect|-v2`).MatchString(out) {
 				t.Errorf("%s: want %q and no mention of success or a new key, got:\n%s", command, want, out)
 			}
 		}
 		rows, _ := b.export("-o refund", "refunds.csv")
 		wantTexts(t, rows, "order-1,enqueued,")
-		wantTexts(t, b.does("inspect order-2 -o refund -t acme", exitNotFound), "still be queued or unsent")
+		wantTexts(t, b.exec("inspect order-2 -o refund -t acme", exitNotFound), "still be queued or unsent")
 
 		b.post("accept-refund", "order-2", 500)
-		b.wantSays("inspect order-2 -o accept-refund -t acme", "completed", "It took effect.")
+		b.wantText("inspect order-2 -o accept-refund -t acme", "completed", "It took effect.")
 	})
 }
 

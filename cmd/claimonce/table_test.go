@@ -16,20 +16,20 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-func TestTableIsMadeAndChecked(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		h.does("table", exitUsage)
-		h.does("table check --table other", exitFailed)
-		h.does("table create --table other --audit-table trail", 0)
-		h.does("table create --table other --audit-table trail", 0)
-		h.does("table check --table other --audit-table trail", 0)
-		h.does("table check --table trail", exitFailed)
+func TestTableCreateAndCheck(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.exec("table", exitUsage)
+		h.exec("table check --table other", exitFailed)
+		h.exec("table create --table other --audit-table trail", 0)
+		h.exec("table create --table other --audit-table trail", 0)
+		h.exec("table check --table other --audit-table trail", 0)
+		h.exec("table check --table trail", exitFailed)
 		h.golden("table")
 	})
 }
 
 func TestExistingTableIsChangedOnlyWithApply(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		client := dynamodb.NewFromConfig(h.aws())
 		app, err := sharedtable.Create(t.Context(), client, "app",
 			sharedtable.Layout{PartitionKey: "PK", SortKey: "SK"})
@@ -43,17 +43,17 @@ func TestExistingTableIsChangedOnlyWithApply(t *testing.T) {
 		}
 		h.env["CLAIMONCE_TABLE"] = "app"
 		h.server.ResetCalls()
-		h.does("table create --audit-table trail", 0)
+		h.exec("table create --audit-table trail", 0)
 		if n := h.server.CallCount("UpdateTable") + h.server.CallCount("UpdateTimeToLive"); n > 0 {
 			t.Errorf("the preview made %d changes, want none", n)
 		}
-		h.does("table create --audit-table trail --apply", 0)
-		h.does("table check", 0)
+		h.exec("table create --audit-table trail --apply", 0)
+		h.exec("table check", 0)
 		h.input = "paid-before\n"
-		h.does("import - -o refund -t acme --reason migrated --yes", 0)
-		h.does("list --state completed", 0)
+		h.exec("import - -o refund -t acme --reason migrated --yes", 0)
+		h.exec("list --state completed", 0)
 		time.Sleep(60 * 24 * time.Hour)
-		h.does("purge --yes", 0)
+		h.exec("purge --yes", 0)
 		if err := app.CheckUnchanged(t.Context()); err != nil {
 			t.Error(err)
 		}
@@ -61,9 +61,9 @@ func TestExistingTableIsChangedOnlyWithApply(t *testing.T) {
 	})
 }
 
-func TestTableCheckSaysWhatItCouldNotCheck(t *testing.T) {
+func TestTableCheckReportsMissingPermissions(t *testing.T) {
 	for _, denied := range []string{"PutItem", "DescribeTable", "DescribeTimeToLive"} {
-		onCall(t, func(t *testing.T, h *harness) {
+		withCLI(t, func(t *testing.T, h *harness) {
 			h.server.Inject(awstest.FailBefore(denied, http.StatusBadRequest, "AccessDeniedException"))
 			_, out, _ := h.run("table check")
 			if !strings.Contains(out, "dynamodb:"+denied) || strings.Contains(out, ": ok\n") {
@@ -74,8 +74,8 @@ func TestTableCheckSaysWhatItCouldNotCheck(t *testing.T) {
 }
 
 func TestTableWithoutTheIndexIsAcceptedWithANote(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		newWard(h).open()
+	withCLI(t, func(t *testing.T, h *harness) {
+		newSQSEnv(h).open()
 		tables := dynamodb.NewFromConfig(h.aws())
 		h.env["CLAIMONCE_TABLE"] = "bare"
 		h.createTableWithoutIndex("bare")
@@ -86,11 +86,11 @@ func TestTableWithoutTheIndexIsAcceptedWithANote(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		wantTexts(t, h.does("table check", 0), "note: the table has no index", "only a Job under AtLeastOnce")
-		wantTexts(t, h.does("doctor -o refund --queue refunds", 0), "no index", "only a Job under AtLeastOnce")
-		wantTexts(t, h.does("list --json", exitFailed), "cannot tell what needs attention")
+		wantTexts(t, h.exec("table check", 0), "note: the table has no index", "only a Job under AtLeastOnce")
+		wantTexts(t, h.exec("doctor -o refund --queue refunds", 0), "no index", "only a Job under AtLeastOnce")
+		wantTexts(t, h.exec("list --json", exitFailed), "cannot tell what needs attention")
 		h.server.ResetCalls()
-		h.does("list --state unknown", 0)
+		h.exec("list --state unknown", 0)
 		if h.server.CallCount("Scan") == 0 {
 			t.Error("list --state unknown did not scan the table")
 		}
@@ -109,29 +109,29 @@ func (h *harness) createTableWithoutIndex(name string) {
 	}
 }
 
-func TestRegionIsSwitchedOnlyWithConsent(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestRegionSwitchRequiresConfirmation(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		old := h.aws()
 		old.Region = "eu-central-1"
 		table, err := dynamo.New(dynamodb.NewFromConfig(old), "claimonce", dynamo.Config{})
 		if err = errors.Join(err, table.Activate(t.Context())); err != nil {
 			t.Fatal(err)
 		}
-		h.does("table create --audit-table trail", 0)
+		h.exec("table create --audit-table trail", 0)
 		h.rewriteResponse = func(header http.Header, body []byte) []byte {
 			header.Del("X-Amz-Crc32")
 			return bytes.Replace(body, []byte(`"Table":{`), []byte(`"Table":{"Replicas":[{"RegionName":"x"}],`), 1)
 		}
-		h.does("table activate", 0)
-		h.does("table check", exitFailed)
+		h.exec("table activate", 0)
+		h.exec("table check", exitFailed)
 		remove := h.server.Inject(awstest.FailBefore("BatchWriteItem", http.StatusBadRequest, "AccessDeniedException"))
 		if code, _, _ := h.run("table activate --yes --reason down --audit-table trail"); code == 0 {
 			t.Error("the region was switched without an audit entry")
 		}
 		remove()
-		h.does("table activate --yes --reason down --audit-table trail", 0)
-		h.does("table check", 0)
-		h.does("table activate --yes --json", 0)
+		h.exec("table activate --yes --reason down --audit-table trail", 0)
+		h.exec("table check", 0)
+		h.exec("table activate --yes --json", 0)
 		h.golden("activate")
 	})
 }

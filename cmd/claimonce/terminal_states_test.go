@@ -13,7 +13,7 @@ import (
 // These tests check that terminal states are final. Each uses a real consumer and assumes that the operator gives
 // truthful answers.
 
-func TestNoRedrivePaysACustomerWhoHasOrderedAgain(t *testing.T) {
+func TestRedriveDoesNotPayFailedRefundThatWasRequestedAgain(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		b.order("o1", 1200, errDeclined)
 		b.wantStatus("o1", dedupe.StateFailed)
@@ -27,19 +27,19 @@ func TestNoRedrivePaysACustomerWhoHasOrderedAgain(t *testing.T) {
 	})
 }
 
-func TestARefundThatIsPaidByHandIsNeitherRedrivenNorOrderedAgain(t *testing.T) {
+func TestManuallyPaidRefundStaysTerminatedAndIsNotRedriven(t *testing.T) {
 	for name, response := range map[string]error{"unavailable": errForbidden, "failed": errDeclined} {
 		t.Run(name, func(t *testing.T) {
 			withBank(t, func(t *testing.T, b *bank) {
 				b.responses = []error{response}
 				b.enqueue("o1", 1200)
-				b.work(moment)
-				b.does("terminate o1 --reason paid~by~cheque --yes", 0)
+				b.work(briefRun)
+				b.exec("terminate o1 --reason paid~by~cheque --yes", 0)
 				b.drain()
 				wantTexts(t, b.redriveAll(exitRejected), "paid by cheque")
 				b.wantPaid()
 				b.wantStatus("o1", dedupe.StateTerminated)
-				b.wantSays("list --state terminated --json", `"state":"terminated"`, `"ended_by":"ann"`)
+				b.wantText("list --state terminated --json", `"state":"terminated"`, `"ended_by":"ann"`)
 				rows, _ := b.export("", "day.csv")
 				wantTexts(t, rows, "key,state,", "o1,terminated,", "paid by cheque,ann,false,")
 			})
@@ -50,76 +50,76 @@ func TestARefundThatIsPaidByHandIsNeitherRedrivenNorOrderedAgain(t *testing.T) {
 func TestACorrectionStopsARequestThatIsStillQueued(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		b.enqueue("o1", 120000)
-		b.does("terminate o1 --reason wrong~amount --yes", exitNotFound)
-		preview := b.does("terminate o1 --queued --reason wrong~amount", 0)
+		b.exec("terminate o1 --reason wrong~amount --yes", exitNotFound)
+		preview := b.exec("terminate o1 --queued --reason wrong~amount", 0)
 		wantTexts(t, preview, `tenant "acme")`, "misspelled", "in 29d")
-		b.does(nextCommand(t, preview), 0)
+		b.exec(nextCommand(t, preview), 0)
 		b.order("o1-v2", 1200)
 		b.redriveAll(exitRejected)
 		b.wantPaid(1200)
 	})
 }
 
-func TestACorrectionIsRejectedIfTheQueuedRequestMayBePaidByNow(t *testing.T) {
+func TestCorrectionIsRejectedIfQueuedRequestMayHaveBeenPaid(t *testing.T) {
 	for says, response := range map[string]error{"a second effect": nil, "not send a correction": errResponseLost} {
 		withBank(t, func(t *testing.T, b *bank) {
 			const terminate = "terminate o1 --queued --reason wrong~amount"
 			b.enqueue("o1", 120000)
-			preview := b.does(terminate, 0)
+			preview := b.exec(terminate, 0)
 			b.drain(response)
-			wantTexts(t, b.does(nextCommand(t, preview), exitRejected), "has changed")
-			wantTexts(t, b.does(terminate+" --yes", exitRejected), says)
+			wantTexts(t, b.exec(nextCommand(t, preview), exitRejected), "has changed")
+			wantTexts(t, b.exec(terminate+" --yes", exitRejected), says)
 		})
 	}
 }
 
 // The first attempt was paid but the retry was declined, so someone restoring the store could mistake the refund for a
 // failure.
-func TestAnImportOfFailuresCannotEndARefundInDoubt(t *testing.T) {
+func TestImportCannotTerminateRefundWithUnknownOutcome(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		b.recovery = dedupe.SameKey(day)
 		b.order("o1", 1200, errResponseLost, errDeclined)
-		b.wantSays("redrive --queue refunds", "permanent")
+		b.wantText("redrive --queue refunds", "permanent")
 		_, script, _ := b.run("import --terminated --reason restore --yes " + b.linesFile("failed.txt", "o1"))
-		wantTexts(t, b.does(nextCommand(t, "\n  "+script), exitRejected), "Ask the provider")
+		wantTexts(t, b.exec(nextCommand(t, "\n  "+script), exitRejected), "Ask the provider")
 		b.wantStatus("o1", dedupe.StateUnknown)
 		b.wantPaid(1200)
 	})
 }
 
-func TestTheRetryOfAWrongImportSkipsTheKeysOfTheLostRecord(t *testing.T) {
+func TestRetryAfterMistakenImportDoesNotReuseDownstreamKeys(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		const retry = "allow-retry o1 --reason owed --yes"
 		b.order("o1", 1200, errDeclined)
-		b.does(retry+b.seen("o1"), 0)
+		b.exec(retry+b.revFlag("o1"), 0)
 		b.order("o1", 1200) // This payment is pending, and the bank declines it after the restore.
-		b.lose("o1")
-		b.does("import --reason lost --yes "+b.linesFile("paid.txt", "o1"), 0)
+		b.loseRecord("o1")
+		b.exec("import --reason lost --yes "+b.linesFile("paid.txt", "o1"), 0)
 
-		wantTexts(t, b.does(retry+b.seen("o1"), exitRejected), "terminate it first")
-		b.does("terminate o1 --reason declined --yes", exitRejected)
-		b.wantSays("terminate o1 --verified --reason declined --yes", "If that import was right")
-		b.does(retry+b.seen("o1"), 0)
+		wantTexts(t, b.exec(retry+b.revFlag("o1"), exitRejected), "terminate it first")
+		b.exec("terminate o1 --reason declined --yes", exitRejected)
+		b.wantText("terminate o1 --verified --reason declined --yes", "If that import was right")
+		b.exec(retry+b.revFlag("o1"), 0)
 		b.order("o1", 1200)
 		if len(b.keys) != 2 || b.keys[0] == b.keys[1] {
 			t.Fatalf("got the downstream keys %v, want two that differ", b.keys)
 		}
 		time.Sleep(48 * time.Hour)
 		statement := b.linesFile("bank.csv", "id,reference", "re_2,"+b.keys[1])
-		b.does("compare"+twoDays+" "+statement, 0)
+		b.exec("compare"+twoDays+" "+statement, 0)
 	})
 }
 
-func TestAMistakenResolveIsPaidUnderANewKey(t *testing.T) {
+func TestMistakenlyResolvedRefundCanBePaidOnlyUnderANewKey(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		b.order("o1", 1200, errRequestLost)
-		b.wantSays("resolve o1 --skip-steps --reason misread --yes", "never runs again")
-		b.does("allow-retry o1 --reason unpaid --yes"+b.seen("o1"), exitRejected)
-		b.does("terminate o1 --verified --reason unpaid --yes", exitRejected)
+		b.wantText("resolve o1 --skip-steps --reason misread --yes", "never runs again")
+		b.exec("allow-retry o1 --reason unpaid --yes"+b.revFlag("o1"), exitRejected)
+		b.exec("terminate o1 --verified --reason unpaid --yes", exitRejected)
 		b.order("o1-v2", 1200)
 		b.redriveAll(0)
 		b.wantState(keyOf("o1-v2"), store.StateCompleted)
 		b.wantPaid(1200)
-		basetest.WantEqual(t, "dead letters", b.dead(), 0)
+		basetest.WantEqual(t, "dead letters", b.dlqDepth(), 0)
 	})
 }

@@ -16,7 +16,7 @@ import (
 
 const hostile = "a'\x1b[2J\a\r\u009b\u202e\U000e0001\nforged"
 
-func wantHarmless(t *testing.T, out string) {
+func wantTerminalSafe(t *testing.T, out string) {
 	t.Helper()
 	if strings.ContainsAny(out, "\x1b\a\r\u009b\u202e\U000e0001") || strings.Contains(out, "\nforged") {
 		t.Errorf("got %q, want no control character and no forged line", out)
@@ -24,9 +24,9 @@ func wantHarmless(t *testing.T, out string) {
 }
 
 // dedupe.Client would reject this tenant, but another program could write it to the table directly.
-func TestATenantCannotSteerTheTerminal(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
-		h.leave("k", true, errReset)
+func TestTenantCannotInjectTerminalControlCodes(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.seed("k", true, errReset)
 		rec := h.wantState(keyOf("k"), store.StateUnknown)
 		rec.Key.Tenant, rec.Reason, rec.Steps[0].Name = hostile, hostile, hostile
 		rec.Labels = map[string]string{hostile: hostile}
@@ -43,38 +43,38 @@ func TestATenantCannotSteerTheTerminal(t *testing.T) {
 		time.Sleep(time.Minute)
 		id := " hash:" + rec.Key.Hash()
 		var v recordJSON
-		if err := json.Unmarshal([]byte(h.does("inspect --json"+id, 0)), &v); err != nil || v.Tenant != hostile {
+		if err := json.Unmarshal([]byte(h.exec("inspect --json"+id, 0)), &v); err != nil || v.Tenant != hostile {
 			t.Errorf("got %q, %v, want the exact tenant in JSON", v.Tenant, err)
 		}
 		for _, line := range []string{
 			"list", "inspect" + id, "__complete inspect 2",
 			"allow-retry --reason x --yes" + id, "inspect" + id,
 		} {
-			h.does(line, 0)
+			h.exec(line, 0)
 		}
-		wantHarmless(t, h.log.String())
+		wantTerminalSafe(t, h.log.String())
 	})
 }
 
-func TestADeadLetterCannotSteerTheTerminal(t *testing.T) {
+func TestDeadLetterCannotInjectTerminalControlCodes(t *testing.T) {
 	var out strings.Builder
 	deadLetters := []triage.DeadLetter{{Message: &queue.Message{DeadLetterReason: hostile}, Explanation: hostile}}
 	batch := &triage.DeadLetterBatch{DeadLetters: deadLetters}
 	if err := (&app{stdout: &out}).printDeadLetters(batch, triage.RedriveOptions{}, time.Time{}); err != nil {
 		t.Fatal(err)
 	}
-	wantHarmless(t, out.String())
+	wantTerminalSafe(t, out.String())
 }
 
-func TestPrintedCommandHidesAHostileTenantFromTheShellAndStillRuns(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestSuggestedCommandEscapesMaliciousTenantAndStillRuns(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		const tenant = `x\';evil;#`
-		preview := h.does("terminate k -o refund --queued --reason wrong -t "+tenant, exitOK)
+		preview := h.exec("terminate k -o refund --queued --reason wrong -t "+tenant, exitOK)
 		_, command, _ := strings.Cut(preview, "To apply the change:\n  claimonce ")
 		if strings.ContainsAny(command, `\';#`) {
 			t.Errorf("got %s, want no shell metacharacters", command)
 		}
-		h.does(command, exitOK)
+		h.exec(command, exitOK)
 		h.wantState(store.Key{Tenant: tenant, Operation: "refund", ID: "k"}, store.StateTerminated)
 	})
 }

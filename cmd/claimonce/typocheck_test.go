@@ -17,8 +17,8 @@ const (
 	wrongTenant    = `no record of "refund" has the tenant "Acme" (found "acme")`
 )
 
-func TestExportNoticesAMisspelledName(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestExportDetectsMisspelledNames(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		h.payOut("paid", nil)
 		for flags, says := range map[string]string{
 			"-o refunds":            wrongOperation,
@@ -28,14 +28,14 @@ func TestExportNoticesAMisspelledName(t *testing.T) {
 			"--label amount,Amount": `the label "Amount" (found "amount"`,
 		} {
 			path := filepath.Join(t.TempDir(), "a.csv")
-			wantTexts(t, h.does("export "+flags+" "+path, exitNotFound), says)
+			wantTexts(t, h.exec("export "+flags+" "+path, exitNotFound), says)
 			wantTexts(t, readFile(t, path), "operation,tenant,key")
 		}
 	})
 }
 
 func TestExportOfAnEmptyPeriodSucceeds(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		const flags = "-o refund -t acme --label amount --to 1999-12-31"
 		h.export(flags, "empty-table.csv")
 		h.payOut("paid", nil)
@@ -44,22 +44,22 @@ func TestExportOfAnEmptyPeriodSucceeds(t *testing.T) {
 	})
 }
 
-func TestAResumedExportStillChecksItsNames(t *testing.T) {
+func TestResumedExportStillDetectsMisspelledNames(t *testing.T) {
 	basetest.SkipIfShort(t)
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		h.fillPages()
 		for flags, code := range map[string]int{
 			"-o refund": exitOK, "-t Acme": exitNotFound, "--label x": exitNotFound,
 		} {
 			line := "export " + flags + " " + filepath.Join(t.TempDir(), "a.csv")
-			h.failsHalfWay(line)
-			h.does(line+" --resume", code)
+			h.runWithFailingScan(line)
+			h.exec(line+" --resume", code)
 		}
 	})
 }
 
 func TestImportRejectsAMisspelledName(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		h.payOut("paid", nil)
 		h.input = "paid\nlost\n"
 		for flags, says := range map[string]string{
@@ -69,30 +69,30 @@ func TestImportRejectsAMisspelledName(t *testing.T) {
 			"-o refund -t Acme --yes":               wrongTenant,
 			"-o refund --yes":                       `has the tenant "" (found "acme")`,
 		} {
-			wantTexts(t, h.does("import --reason lost - "+flags, exitNotFound), says, "--skip-name-check")
+			wantTexts(t, h.exec("import --reason lost - "+flags, exitNotFound), says, "--skip-name-check")
 		}
 		basetest.WantEqual(t, "items", len(h.server.Items("claimonce")), 1)
 	})
 }
 
-func TestAFirstImportIsPossible(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestNameCheckDoesNotPreventAFirstImport(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		const line = "import --reason adopted --yes - "
 		h.input = "first\n"
-		h.does(line+"-o refund -t acme", exitOK)
-		h.does(line+"-o mail --skip-name-check", exitOK)
+		h.exec(line+"-o refund -t acme", exitOK)
+		h.exec(line+"-o mail --skip-name-check", exitOK)
 		h.wantState(dedupe.Key{Operation: "mail", ID: "first"}, store.StateCompleted)
 		h.input = "tenant,key\nnewcomer,second\nacme,second\n"
-		h.does(line+"-o refund", exitOK)
+		h.exec(line+"-o refund", exitOK)
 		h.wantState(keyOf("second"), store.StateCompleted)
 	})
 }
 
-func TestACommandThatFindsNothingWarnsOfAMisspelledName(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestCommandsWithNoResultsWarnAboutMisspelledNames(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		h.env["CLAIMONCE_AUDIT_TABLE"] = "trail"
-		h.does("table create", exitOK)
-		openShop(h)
+		h.exec("table create", exitOK)
+		newRefundApp(h)
 		h.payOut("paid", nil)
 		list := " --state not_seen --as-of " + listTime() + " --keys " + h.linesFile("keys.txt", "queued")
 		for _, line := range []string{
@@ -100,20 +100,20 @@ func TestACommandThatFindsNothingWarnsOfAMisspelledName(t *testing.T) {
 			"terminate --reason old --exhausted", "terminate --reason wrong --queued queued",
 			"terminate --reason wrong --queued" + list,
 		} {
-			h.wantSays(line+" -o refunds -t acme", wrongOperation)
-			h.wantSays(line+" -o refund -t Acme", wrongTenant)
-			if out := h.does(line+" -o refund -t acme", exitOK); strings.Contains(out, "check the spelling") {
+			h.wantText(line+" -o refunds -t acme", wrongOperation)
+			h.wantText(line+" -o refund -t Acme", wrongTenant)
+			if out := h.exec(line+" -o refund -t acme", exitOK); strings.Contains(out, "check the spelling") {
 				t.Errorf("%s: got %q, want no warning for correctly spelled names", line, out)
 			}
 		}
 	})
 }
 
-func TestTheSearchForANameIsBounded(t *testing.T) {
-	onCall(t, func(t *testing.T, h *harness) {
+func TestTypoCheckReadsABoundedSample(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
 		a := &app{client: triage.Client{Dedupe: h.dedupeClient(dedupe.Config{})}}
 		for i := range 30 {
-			returns(h, a.client.Dedupe, dedupe.Key{Tenant: fmt.Sprint("shop", i), Operation: "refund", ID: "a"}, 1)
+			seedResult(h, a.client.Dedupe, dedupe.Key{Tenant: fmt.Sprint("shop", i), Operation: "refund", ID: "a"}, 1)
 		}
 		h.server.ResetCalls()
 		problem, err := a.sampleTableForScopeTypos(t.Context(), typoCheckForScope(triage.Scope{Operation: "refund"}),

@@ -11,25 +11,25 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestResolveCompletesAPaidCallAtOnce(t *testing.T) {
+func TestResolveCompletesAPaidCallImmediately(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		b.order("o1", 100, errResponseLost)
-		b.wantSays("list", "o1")
-		advice := b.does("inspect o1", exitOK)
+		b.wantText("list", "o1")
+		advice := b.exec("inspect o1", exitOK)
 		if strings.Contains(advice, "--step") || strings.Contains(advice, "--skip-steps") {
 			t.Errorf("got advice about steps for a Call:\n%s", advice)
 		}
-		b.wantSays("inspect o1", "claimonce resolve o1 -o refund -t acme --reason '…' --provider-id '…'\n")
-		b.does("resolve o1 --reason paid --provider-id re_91 --yes", exitOK)
+		b.wantText("inspect o1", "claimonce resolve o1 -o refund -t acme --reason '…' --provider-id '…'\n")
+		b.exec("resolve o1 --reason paid --provider-id re_91 --yes", exitOK)
 		b.wantState(keyOf("o1"), store.StateCompleted)
-		b.wantSays("inspect o1 --result", "re_91")
+		b.wantText("inspect o1 --result", "re_91")
 		b.redriveAll(exitOK)
 		b.wantPaid(100)
 	})
 }
 
 func TestAFailedJobIsListedAsADeadLetterAndNeedsOnlyARedrive(t *testing.T) {
-	onEachBroker(t, func(s *shop, flags string, send func(string)) {
+	onEachBroker(t, func(s *refundApp, flags string, send func(string)) {
 		failure := dedupe.Permanent(errReset)
 		s.change = func(c *consumer.Config) {
 			c.Key = consumer.KeyField("/order")
@@ -39,13 +39,13 @@ func TestAFailedJobIsListedAsADeadLetterAndNeedsOnlyARedrive(t *testing.T) {
 		}
 		send(order("job"))
 		s.work(time.Minute)
-		s.wantSays("dead-letters "+flags, "job", "1 to redrive", "claimonce redrive "+flags+" --yes")
-		s.does("dead-letters --yes "+flags, exitUsage)
-		s.wantSays("allow-retry job -o refund -t acme --reason fixed",
+		s.wantText("dead-letters "+flags, "job", "1 to redrive", "claimonce redrive "+flags+" --yes")
+		s.exec("dead-letters --yes "+flags, exitUsage)
+		s.wantText("allow-retry job -o refund -t acme --reason fixed",
 			"A dead letter needs only a redrive", "claimonce redrive job -o refund -t acme --queue ")
 
 		failure = nil
-		s.does("redrive --yes "+flags, exitOK)
+		s.exec("redrive --yes "+flags, exitOK)
 		s.work(time.Minute)
 		s.wantState(keyOf("job"), store.StateCompleted)
 	})

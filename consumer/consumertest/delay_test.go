@@ -13,7 +13,7 @@ import (
 
 // Users' tests run in real time, so a crashed worker must not sleep through its retry delays. The handler simulates a
 // lost response so that the crash points around the lookup are covered too.
-func TestNoCrashMakesATestWait(t *testing.T) {
+func TestSimulatedCrashesAddNoDelay(t *testing.T) {
 	t.Parallel()
 	cfg := consumer.Config{
 		Operation: "refund",

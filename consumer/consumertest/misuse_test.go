@@ -13,7 +13,7 @@ import (
 
 // EveryCrash must never pass without having injected its crashes. The cases run in child processes because most of them
 // are expected to fail.
-func TestEveryCrashCannotPassInVain(t *testing.T) {
+func TestEveryCrashCannotPassWithoutInjectingCrashes(t *testing.T) {
 	t.Parallel()
 	shared := 0
 	tests := map[string]func(*testing.T, *consumertest.Worker){

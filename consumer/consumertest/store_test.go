@@ -20,16 +20,16 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// described wraps a store and overrides the capabilities that it reports.
-type described struct {
+// storeWithCaps wraps a store and overrides the capabilities that it reports.
+type storeWithCaps struct {
 	store.Store
 
 	caps store.Capabilities
 }
 
-func (d described) Describe() store.Capabilities { return d.caps }
+func (d storeWithCaps) Describe() store.Capabilities { return d.caps }
 
-func TestKeptStoreLeavesOtherRecordsAlone(t *testing.T) {
+func TestUseConfiguredStoreLeavesExistingRecordsUnchanged(t *testing.T) {
 	t.Parallel()
 	records := memstore.New()
 	client, err := dedupe.NewClient(records, dedupe.Config{})
@@ -45,7 +45,7 @@ func TestKeptStoreLeavesOtherRecordsAlone(t *testing.T) {
 		runs++
 		bank := &fakeBank{}
 		cfg := config(bank)
-		cfg.Store = described{Store: records} // The wrapper does not support listing.
+		cfg.Store = storeWithCaps{Store: records} // The wrapper does not support listing.
 		w.UseConfiguredStore = true
 		for range 2 {
 			end := w.Run(cfg, consumertest.Message(key.ID, Payout{ID: key.ID}))
@@ -63,12 +63,12 @@ func TestKeptStoreLeavesOtherRecordsAlone(t *testing.T) {
 	}
 }
 
-func TestClockOfAKeptStoreDoesNotDelayRecovery(t *testing.T) {
+func TestConfiguredStoreClockSkewDoesNotDelayRecovery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		cfg := production(failing(1, errProvider), finding(true, nil))
+		cfg := prodConfig(failing(1, errProvider), finding(true, nil))
 		yearAhead := func() (time.Duration, bool) { return 365 * 24 * time.Hour, true }
-		cfg.Store = described{memstore.New(), store.Capabilities{ClockSkew: yearAhead}}
+		cfg.Store = storeWithCaps{memstore.New(), store.Capabilities{ClockSkew: yearAhead}}
 		w := consumertest.New(t)
 		w.UseConfiguredStore = true
 		if end := w.Run(cfg, consumertest.Message("k", 1)); end != consumertest.Completed {
@@ -93,26 +93,26 @@ func TestTransactionWithoutAUsableStoreFailsTheTest(t *testing.T) {
 	}{
 		"set w.UseConfiguredStore": {struct{ store.Store }{}, false},
 		"has no Store":             {nil, true},
-		"connection refused":       {described{caps: down}, true},
+		"connection refused":       {storeWithCaps{caps: down}, true},
 	} {
-		f := &fatal{TB: t}
-		cfg := production(dropsTheError, dedupe.AtLeastOnce())
+		f := &recordingTB{TB: t}
+		cfg := prodConfig(dropsTheError, dedupe.AtLeastOnce())
 		cfg.Store = c.records
 		w := consumertest.New(f)
 		w.UseConfiguredStore = c.keep
 		var run sync.WaitGroup // Use a separate goroutine because Fatal calls runtime.Goexit.
 		run.Go(func() { w.Run(cfg, consumertest.Message("k", 1)) })
 		run.Wait()
-		if !strings.Contains(f.why, want) {
-			t.Errorf("got failure %q, want it to contain %q", f.why, want)
+		if !strings.Contains(f.message, want) {
+			t.Errorf("got failure %q, want it to contain %q", f.message, want)
 		}
 	}
 }
 
-func TestReconcilersObserverIsKept(t *testing.T) {
+func TestConfiguredReconcilerObserverIsCalled(t *testing.T) {
 	t.Parallel()
 	found := false
-	cfg := production(failing(1, errProvider), finding(true, nil))
+	cfg := prodConfig(failing(1, errProvider), finding(true, nil))
 	cfg.Reconciler.Observe = func(_ context.Context, e reconcile.Event) { found = found || e.Found }
 	consumertest.New(t).Run(cfg, consumertest.Message("k", 1))
 	if !found {
@@ -120,10 +120,10 @@ func TestReconcilersObserverIsKept(t *testing.T) {
 	}
 }
 
-// remote wraps a store and reports each write to httptrace as an HTTP request, as the DynamoDB client does.
-type remote struct{ store.Store }
+// httpTracedStore wraps a store and reports each write to httptrace as an HTTP request, as the DynamoDB client does.
+type httpTracedStore struct{ store.Store }
 
-func (r remote) CompareAndSwap(
+func (r httpTracedStore) CompareAndSwap(
 	ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
 	if trace := httptrace.ContextClientTrace(ctx); trace != nil {
@@ -132,14 +132,14 @@ func (r remote) CompareAndSwap(
 	return r.Store.CompareAndSwap(ctx, key, expect, next)
 }
 
-func TestRenewalDuringAStepIsNoRequestOfTheHandler(t *testing.T) {
+func TestLeaseRenewalIsNotMistakenForHandlerRequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		cfg := production(consumer.Call(func(context.Context, string, int) (string, error) {
+		cfg := prodConfig(consumer.Call(func(context.Context, string, int) (string, error) {
 			time.Sleep(50 * time.Second)
 			return "paid", nil
 		}), dedupe.AtMostOnce())
-		cfg.Store = remote{memstore.New()}
+		cfg.Store = httpTracedStore{memstore.New()}
 		w := consumertest.New(t)
 		w.UseConfiguredStore = true
 		if end := w.Run(cfg, consumertest.Message("k", 1)); end != consumertest.Completed {

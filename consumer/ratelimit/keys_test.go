@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/ratelimit"
 )
 
-func newKeys(t *testing.T, cfg ratelimit.Config) consumer.TenantLimiter {
+func newLimiter(t *testing.T, cfg ratelimit.Config) consumer.TenantLimiter {
 	t.Helper()
 	k, err := ratelimit.New(cfg)
 	if err != nil {
@@ -22,8 +22,8 @@ func newKeys(t *testing.T, cfg ratelimit.Config) consumer.TenantLimiter {
 	return k
 }
 
-// made returns the number of keys that tenant can create in d if it checks the limiter every millisecond.
-func made(k consumer.TenantLimiter, tenant string, d time.Duration) (n int) {
+// countAllowed returns the number of keys that tenant can create in d if it checks the limiter every millisecond.
+func countAllowed(k consumer.TenantLimiter, tenant string, d time.Duration) (n int) {
 	for end := time.Now().Add(d); time.Now().Before(end); <-time.After(time.Millisecond) {
 		for k.Available(tenant) {
 			k.Consume(tenant)
@@ -33,14 +33,14 @@ func made(k consumer.TenantLimiter, tenant string, d time.Duration) (n int) {
 	return n
 }
 
-func TestEachTenantHasItsRate(t *testing.T) {
+func TestEachTenantHasItsOwnRate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		k := newKeys(t, ratelimit.Config{PerSecond: 20, Burst: 5, ForTenant: func(tenant string) (float64, int) {
+		k := newLimiter(t, ratelimit.Config{PerSecond: 20, Burst: 5, ForTenant: func(tenant string) (float64, int) {
 			return map[string]float64{"large": 100}[tenant], 0
 		}})
 		for tenant, want := range map[string]int{"a": 205, "b": 205, "large": 1100} {
-			if got := made(k, tenant, 10*time.Second); got < want-1 || got > want {
+			if got := countAllowed(k, tenant, 10*time.Second); got < want-1 || got > want {
 				t.Errorf("%s created %d keys in ten seconds, want %d", tenant, got, want)
 			}
 		}
@@ -49,10 +49,10 @@ func TestEachTenantHasItsRate(t *testing.T) {
 
 // Concurrent callers can create more keys than the limit allows. The excess is deducted from the tenant's future
 // allowance.
-func TestMadeIsPaidBack(t *testing.T) {
+func TestExceedingLimitDelaysLaterReservations(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		k := newKeys(t, ratelimit.Config{PerSecond: 1})
+		k := newLimiter(t, ratelimit.Config{PerSecond: 1})
 		for range 11 {
 			k.Consume("a")
 		}
@@ -63,10 +63,10 @@ func TestMadeIsPaidBack(t *testing.T) {
 }
 
 // Rejected reservations consume no tokens, even when many are made concurrently.
-func TestRejectedReservationsTakeNothing(t *testing.T) {
+func TestRejectedReservationsConsumeNoTokens(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		k := newKeys(t, ratelimit.Config{PerSecond: 1, Burst: 1})
+		k := newLimiter(t, ratelimit.Config{PerSecond: 1, Burst: 1})
 		k.Consume("a")
 		var all sync.WaitGroup
 		for range 100 {
@@ -88,10 +88,10 @@ func TestRejectedReservationsTakeNothing(t *testing.T) {
 }
 
 // The limiter tracks at most 10,000 of the 100,000 tenants, and evicts idle tenants before one that is at its limit.
-func TestTenantsAreForgotten(t *testing.T) {
+func TestNumberOfTrackedTenantsIsBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		k := newKeys(t, ratelimit.Config{PerSecond: 0.001, Burst: 1})
+		k := newLimiter(t, ratelimit.Config{PerSecond: 0.001, Burst: 1})
 		k.Consume("busy")
 		for i := range 100_000 {
 			k.Available(fmt.Sprint("t", i))
@@ -111,7 +111,7 @@ func TestTenantsAreForgotten(t *testing.T) {
 	})
 }
 
-func TestNewNamesWhatIsWrong(t *testing.T) {
+func TestNewReportsEveryInvalidField(t *testing.T) {
 	t.Parallel()
 	for _, bad := range []float64{0, -1, math.NaN(), math.Inf(1)} {
 		_, err := ratelimit.New(ratelimit.Config{PerSecond: bad, Burst: -1})
@@ -123,10 +123,10 @@ func TestNewNamesWhatIsWrong(t *testing.T) {
 
 // The retry delays of rejected reservations are staggered at the tenant's rate, so that the messages are not all
 // redelivered at once.
-func TestRejectedComeOneAfterTheOther(t *testing.T) {
+func TestRejectedReservationsGetStaggeredDelays(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		k := newKeys(t, ratelimit.Config{PerSecond: 10, Burst: 1})
+		k := newLimiter(t, ratelimit.Config{PerSecond: 10, Burst: 1})
 		k.Consume("a")
 		for i := range 100 {
 			want := max(i, 1) * 100

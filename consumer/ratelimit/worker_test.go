@@ -24,7 +24,7 @@ func inBubble(t *testing.T, f func(t *testing.T, h *harness)) {
 	synctest.Test(t, func(t *testing.T) { f(t, &harness{workertest.NewHarness(t)}) })
 }
 
-func limited(t *testing.T, h *harness, perSecond float64) {
+func setRateLimit(t *testing.T, h *harness, perSecond float64) {
 	t.Helper()
 	keys, err := ratelimit.New(ratelimit.Config{PerSecond: perSecond})
 	if err != nil {
@@ -37,7 +37,7 @@ func limited(t *testing.T, h *harness, perSecond float64) {
 // dead-letters messages nor counts as an attempt.
 func TestFloodingTenantIsSlowedDown(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		limited(t, h, 10)
+		setRateLimit(t, h, 10)
 		const flood = 1500
 		for i := range flood {
 			h.Queue.Send(workertest.TenantMessage("loud", fmt.Sprint("l", i)))
@@ -81,7 +81,7 @@ func TestFloodingTenantIsSlowedDown(t *testing.T) {
 // Duplicates and retries do not create a new key, so they are exempt from the tenant's limit.
 func TestKnownKeysAreNotLimited(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		limited(t, h, 0.001)
+		setRateLimit(t, h, 0.001)
 		h.Queue.Send(workertest.TenantMessage("a", "k"))
 		w := h.StartWorker()
 		elapse(time.Second)
@@ -109,9 +109,9 @@ func TestKnownKeysAreNotLimited(t *testing.T) {
 
 // If only a few messages exceed the limit, they wait in the worker instead of being redelivered. They do not delay
 // shutdown.
-func TestLimitedMessagesWaitHere(t *testing.T) {
+func TestRateLimitedMessagesWaitInWorker(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		limited(t, h, 1)
+		setRateLimit(t, h, 1)
 		for i := range 5 {
 			h.Queue.Send(workertest.TenantMessage("a", fmt.Sprint("k", i)))
 		}
@@ -136,18 +136,18 @@ func TestLimitedMessagesWaitHere(t *testing.T) {
 	})
 }
 
-// rashLimit is a faulty custom limiter. Reserve panics for the configured number of calls, and after that grants every
+// faultyLimiter is a faulty custom limiter. Reserve panics for the configured number of calls, and after that grants every
 // reservation regardless of the maximum wait.
-type rashLimit struct {
+type faultyLimiter struct {
 	calls atomic.Int32
 	fails int32
 }
 
-func (*rashLimit) Available(string) bool { return false }
+func (*faultyLimiter) Available(string) bool { return false }
 
-func (*rashLimit) Consume(string) {}
+func (*faultyLimiter) Consume(string) {}
 
-func (l *rashLimit) Reserve(string, time.Duration) (time.Duration, bool) {
+func (l *faultyLimiter) Reserve(string, time.Duration) (time.Duration, bool) {
 	if l.calls.Add(1) <= l.fails {
 		panic("not ready")
 	}
@@ -156,11 +156,11 @@ func (l *rashLimit) Reserve(string, time.Duration) (time.Duration, bool) {
 
 // A limiter that panics or makes every message wait must not block the worker: each waiting message must release the
 // capacity that it took.
-func TestRashLimit(t *testing.T) {
+func TestFaultyLimiterDoesNotBlockWorker(t *testing.T) {
 	for _, fails := range []int32{0, 6} {
 		t.Run(fmt.Sprint("fails ", fails), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *harness) {
-				r.Config.TenantLimiter = &rashLimit{fails: fails}
+				r.Config.TenantLimiter = &faultyLimiter{fails: fails}
 				r.SendMany("k", 12)
 				w := r.StartWorker()
 				elapse(10 * time.Minute)

@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/keys"
 )
 
-func newFile(t *testing.T, dir string) *keys.FileStore {
+func newFileStore(t *testing.T, dir string) *keys.FileStore {
 	t.Helper()
 	store, err := keys.NewFileStore(dir)
 	if err != nil {
@@ -41,11 +41,11 @@ func files(t *testing.T, dir string) []string {
 	return names
 }
 
-func TestFileReusesTheKeyAfterARestart(t *testing.T) {
+func TestFileStoreReusesKeyAfterRestart(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "pending")
-	first := keyFor(t, newFile(t, dir), "refund-1")
-	again := newFile(t, dir) // simulates a new process
+	first := keyFor(t, newFileStore(t, dir), "refund-1")
+	again := newFileStore(t, dir) // simulates a new process
 	if got := keyFor(t, again, "refund-1"); got != first {
 		t.Errorf("after a restart: got key %q, want %q", got, first)
 	}
@@ -58,14 +58,14 @@ func TestFileReusesTheKeyAfterARestart(t *testing.T) {
 	}
 }
 
-func TestFileRaceOfGoroutines(t *testing.T) {
+func TestFileStoreGivesConcurrentGoroutinesTheSameKey(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	got := make([]string, 32)
 	var ready, wg sync.WaitGroup
 	ready.Add(len(got))
 	for i := range got {
-		store := newFile(t, dir)
+		store := newFileStore(t, dir)
 		wg.Go(func() {
 			ready.Done()
 			ready.Wait()
@@ -85,10 +85,10 @@ func TestFileRaceOfGoroutines(t *testing.T) {
 
 // A crash can leave a temporary file behind in one of three states: partially written, complete but not yet linked, or
 // linked but not yet removed.
-func TestFileCrashInTheMiddle(t *testing.T) {
+func TestFileStoreIgnoresTempFilesLeftByCrash(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	store := newFile(t, dir)
+	store := newFileStore(t, dir)
 	for name, content := range map[string]string{"tmp-1": "", "tmp-2": "01234", "tmp-3": "complete\n"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
 			t.Fatal(err)
@@ -105,17 +105,17 @@ func TestFileCrashInTheMiddle(t *testing.T) {
 	if err := os.Link(linked[0], filepath.Join(dir, "tmp-4")); err != nil {
 		t.Fatal(err)
 	}
-	if got := keyFor(t, newFile(t, dir), "op"); got != key {
+	if got := keyFor(t, newFileStore(t, dir), "op"); got != key {
 		t.Errorf("after the crash: got key %q, want %q", got, key)
 	}
 }
 
 // A corrupt file must not be overwritten with a new key, because the original key may already have been sent.
-func TestFileCorrupt(t *testing.T) {
+func TestFileStoreReportsCorruptFileWithoutReplacingIt(t *testing.T) {
 	t.Parallel()
 	for _, content := range []string{"", "\n", "half", "two\nlines\n", "key\nrest"} {
 		dir := t.TempDir()
-		store := newFile(t, dir)
+		store := newFileStore(t, dir)
 		keyFor(t, store, "op")
 		path := files(t, dir)[0]
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
@@ -131,10 +131,10 @@ func TestFileCorrupt(t *testing.T) {
 	}
 }
 
-func TestFile_AnyOperationName(t *testing.T) {
+func TestFileStoreAcceptsAnyOperationName(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	store := newFile(t, dir)
+	store := newFileStore(t, dir)
 	seen := map[string]bool{}
 	operations := []string{
 		"a", "A", "../a", "a/b", "/etc/x", "a\x00b", "\n", ".", strings.Repeat("x", 5000), "退款", "\xff",
@@ -152,22 +152,22 @@ func TestFile_AnyOperationName(t *testing.T) {
 
 // Files outlive the program that wrote them, so a later version must find them
 // under the same name: the SHA-256 of the operation in hexadecimal.
-func TestFile_NamesAndContentStayTheSame(t *testing.T) {
+func TestFileStoreFormatIsStable(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	path := filepath.Join(dir, "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad.key")
 	if err := os.WriteFile(path, []byte("kept\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := keyFor(t, newFile(t, dir), "abc"); got != "kept" {
+	if got := keyFor(t, newFileStore(t, dir), "abc"); got != "kept" {
 		t.Errorf("got key %q, want the one in the file", got)
 	}
 }
 
-func TestFile_Forget(t *testing.T) {
+func TestFileStoreForgetRemovesOnlyTheGivenKey(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	store := newFile(t, dir)
+	store := newFileStore(t, dir)
 	first, other := keyFor(t, store, "op"), keyFor(t, store, "other")
 	for range 2 {
 		if err := store.Forget(t.Context(), "op"); err != nil {
@@ -182,7 +182,7 @@ func TestFile_Forget(t *testing.T) {
 	}
 }
 
-func TestFile_Rejections(t *testing.T) {
+func TestFileStoreRejectsInvalidCalls(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	file := filepath.Join(dir, "file")
@@ -195,7 +195,7 @@ func TestFile_Rejections(t *testing.T) {
 		}
 	}
 
-	store := newFile(t, filepath.Join(dir, "ok"))
+	store := newFileStore(t, filepath.Join(dir, "ok"))
 	for _, candidate := range []string{"", "a\nb", "a\r"} {
 		if got, err := store.LoadOrSave(t.Context(), "op", candidate); err == nil {
 			t.Errorf("LoadOrSave(%q) = %q, want an error", candidate, got)
@@ -222,10 +222,10 @@ func TestFile_Rejections(t *testing.T) {
 }
 
 // CreatedAt returns the same time for every attempt, even after a restart, so that a late retry can be rejected.
-func TestFileTellsWhenAnOperationWasMade(t *testing.T) {
+func TestFileStoreCreatedAtSurvivesRestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	store := newFile(t, dir)
+	store := newFileStore(t, dir)
 	if made, err := store.CreatedAt(t.Context(), "refund-1"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("before the key is saved: got %v, %v; want %v", made, err, fs.ErrNotExist)
 	}
@@ -234,7 +234,7 @@ func TestFileTellsWhenAnOperationWasMade(t *testing.T) {
 	if err := os.Chtimes(files(t, dir)[0], time.Time{}, old); err != nil {
 		t.Fatal(err)
 	}
-	again := newFile(t, dir)
+	again := newFileStore(t, dir)
 	keyFor(t, again, "refund-1")
 	if made, err := again.CreatedAt(t.Context(), "refund-1"); err != nil || !made.Equal(old) {
 		t.Errorf("a later attempt: got %v, %v; want %v", made, err, old)

@@ -44,7 +44,7 @@ func waitForStart() { _, _ = io.Copy(io.Discard, os.Stdin) }
 func childMake() int {
 	waitForStart()
 	out := bufio.NewWriter(os.Stdout)
-	for _, maker := range makers() {
+	for _, maker := range generators() {
 		for range 1000 {
 			fmt.Fprintln(out, maker.make())
 		}
@@ -69,8 +69,8 @@ func childPending() int {
 	return 1
 }
 
-// children runs n child processes simultaneously and returns the output lines of each.
-func children(t *testing.T, n int, env ...string) [][]string {
+// runChildren runs n child processes simultaneously and returns the output lines of each.
+func runChildren(t *testing.T, n int, env ...string) [][]string {
 	t.Helper()
 	start, release, err := os.Pipe()
 	if err != nil {
@@ -102,39 +102,39 @@ func children(t *testing.T, n int, env ...string) [][]string {
 	return lines
 }
 
-func TestFileRaceOfProcesses(t *testing.T) {
+func TestFileStoreGivesConcurrentProcessesTheSameKey(t *testing.T) {
 	t.Parallel()
 	for range 5 {
 		dir := filepath.Join(t.TempDir(), "made by the first of them")
 		want := ""
-		for _, lines := range children(t, 8, childMode+"=pending", childDir+"="+dir) {
+		for _, lines := range runChildren(t, 8, childMode+"=pending", childDir+"="+dir) {
 			if len(lines) != 1 || want != "" && lines[0] != want {
 				t.Fatalf("got %q, want the key %q", lines, want)
 			}
 			want = lines[0]
 		}
-		if got := keyFor(t, newFile(t, dir), childOp); got != want {
+		if got := keyFor(t, newFileStore(t, dir), childOp); got != want {
 			t.Errorf("afterwards: got key %q, want %q", got, want)
 		}
 	}
 }
 
 // Reported elsewhere: processes started together got identical keys. https://github.com/hashicorp/packer/pull/557
-func TestManyProcesses(t *testing.T) {
+func TestConcurrentProcessesGenerateDistinctKeys(t *testing.T) {
 	t.Parallel()
 	const processes = 50
 	seen := map[string]struct{}{}
-	for _, lines := range children(t, processes, childMode+"=make") {
+	for _, lines := range runChildren(t, processes, childMode+"=make") {
 		for _, key := range lines {
 			seen[key] = struct{}{}
 		}
 	}
-	if want := processes * 1000 * len(makers()); len(seen) != want {
+	if want := processes * 1000 * len(generators()); len(seen) != want {
 		t.Errorf("got %d distinct keys, want %d", len(seen), want)
 	}
 }
 
-func TestManyGoroutinesMakeMillionsOfKeys(t *testing.T) {
+func TestMillionsOfConcurrentlyGeneratedKeysAreDistinct(t *testing.T) {
 	t.Parallel()
 	wantDistinctKeys(t, 64, 10_000)
 }

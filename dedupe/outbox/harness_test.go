@@ -31,15 +31,15 @@ var (
 
 const bodyA = dedupetest.Body
 
-// picky is a sender whose Validate method records each batch and fails or panics for certain destinations.
-type picky struct {
+// validatingSender is a sender whose Validate method records each batch and fails or panics for certain destinations.
+type validatingSender struct {
 	fakeSender
 	checked []store.OutboxBatch
 }
 
-func (*picky) Describe() store.SenderCapabilities { return store.SenderCapabilities{} }
+func (*validatingSender) Describe() store.SenderCapabilities { return store.SenderCapabilities{} }
 
-func (p *picky) Validate(d store.OutboxBatch) error {
+func (p *validatingSender) Validate(d store.OutboxBatch) error {
 	p.checked = append(p.checked, d)
 	switch d.Messages[0].To {
 	case "nowhere":

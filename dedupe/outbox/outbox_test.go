@@ -23,7 +23,7 @@ import (
 
 // Messages are sent in order after the completion is stored. They are then marked as sent, so a duplicate delivery does
 // not resend them.
-func TestMessagesGoOutAfterTheCompletion(t *testing.T) {
+func TestMessagesAreSentOnceAfterCompletion(t *testing.T) {
 	t.Parallel()
 	office, reg := &fakeSender{}, newMapStore()
 	client := newClient(t, reg, dedupe.AtLeastOnce(), office.DedupeConfig())
@@ -86,7 +86,7 @@ func TestMessagesAreSentAgainWithTheSameIDs(t *testing.T) {
 }
 
 // Retrying a completed operation would either lose its unsent messages or resend them under new IDs.
-func TestAllowRetryLeavesTheMessagesOfACompletedOperation(t *testing.T) {
+func TestAllowRetryRejectsCompletedOperationWithUnsentMessages(t *testing.T) {
 	t.Parallel()
 	office, reg := &fakeSender{}, newMapStore()
 	client := newClient(t, reg, dedupe.AtLeastOnce(), office.DedupeConfig())
@@ -100,7 +100,7 @@ func TestAllowRetryLeavesTheMessagesOfACompletedOperation(t *testing.T) {
 }
 
 // If a handler fails, the messages it passed to Send are discarded.
-func TestNothingIsSentOfAFailedHandler(t *testing.T) {
+func TestFailedHandlerSendsNoMessages(t *testing.T) {
 	t.Parallel()
 	office, reg := &fakeSender{}, newMapStore()
 	client := newClient(t, reg, dedupe.AtLeastOnce(), office.DedupeConfig())
@@ -118,7 +118,7 @@ func TestNothingIsSentOfAFailedHandler(t *testing.T) {
 }
 
 // Send rejects an undeliverable message immediately, while the handler can still react to the error.
-func TestMalformedMessages(t *testing.T) {
+func TestSendRejectsInvalidMessages(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		o    dedupe.OutboxMessage
@@ -173,7 +173,7 @@ func TestMalformedMessages(t *testing.T) {
 }
 
 // Message bodies are encrypted in the record and decrypted before they are sent.
-func TestMessagesAreSealed(t *testing.T) {
+func TestMessageBodiesAreEncryptedAtRest(t *testing.T) {
 	t.Parallel()
 	office, reg := &fakeSender{}, newMapStore()
 	cfg := office.DedupeConfig()
@@ -190,7 +190,7 @@ func TestMessagesAreSealed(t *testing.T) {
 }
 
 // Do sends the outbox messages itself, both after running the handler and when an earlier call left them unsent.
-func TestDoSends(t *testing.T) {
+func TestDoSendsOutboxMessagesAndRetriesUnsentOnes(t *testing.T) {
 	t.Parallel()
 	office := &fakeSender{NextErrs: []error{errStore}}
 	client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), office.DedupeConfig())
@@ -216,7 +216,7 @@ func TestDoSends(t *testing.T) {
 }
 
 // If a record's messages are missing from the store, SendOutbox must fail rather than mark them as sent.
-func TestMessagesThatAreGoneAreNotSent(t *testing.T) {
+func TestMissingMessagesAreNotMarkedAsSent(t *testing.T) {
 	t.Parallel()
 	office, reg := &fakeSender{}, newMapStore()
 	client := newClient(t, reg, dedupe.AtLeastOnce(), office.DedupeConfig())
@@ -229,9 +229,9 @@ func TestMessagesThatAreGoneAreNotSent(t *testing.T) {
 }
 
 // If the destination would reject a message, Send reports this while the handler can still react.
-func TestMessageIsCheckedBeforeTheEffect(t *testing.T) {
+func TestSendValidatesMessageWithSender(t *testing.T) {
 	t.Parallel()
-	p, reg := &picky{}, newMapStore()
+	p, reg := &validatingSender{}, newMapStore()
 	client := newClient(t, reg, dedupe.AtLeastOnce(), dedupe.Config{Sender: p})
 	rec := completing(t, client, dedupe.Result{}, func(op *dedupe.Operation) {
 		for _, to := range []string{"nowhere", "panics"} {
@@ -253,7 +253,7 @@ func TestMessageIsCheckedBeforeTheEffect(t *testing.T) {
 }
 
 // A panic in the sender is treated as a failed send.
-func TestSenderPanics(t *testing.T) {
+func TestSenderPanicLeavesMessagesUnsent(t *testing.T) {
 	t.Parallel()
 	reg := newMapStore()
 	client := newClient(t, reg, dedupe.AtLeastOnce(), dedupe.Config{
@@ -268,7 +268,7 @@ func TestSenderPanics(t *testing.T) {
 
 // The result supplied by an operator may include outbox messages. Valid messages are stored for sending, and malformed
 // ones are rejected.
-func TestOutboxMessagesOfAResolutionsResult(t *testing.T) {
+func TestOperatorResolutionCanIncludeOutboxMessages(t *testing.T) {
 	t.Parallel()
 	office, reg := &fakeSender{}, newMapStore()
 	client := newClient(t, reg, dedupe.AtMostOnce(), office.DedupeConfig())
@@ -376,7 +376,7 @@ func TestSendAfterTheHandlerReturnedIsRejected(t *testing.T) {
 		}
 	}
 	for _, outcome := range []error{nil, errors.New("boom")} {
-		store := onOutcome{newMapStore(), func() { sendLate("during the write") }}
+		store := outcomeHookStore{newMapStore(), func() { sendLate("during the write") }}
 		client := newClient(t, store, dedupe.AtLeastOnce(), (&fakeSender{}).DedupeConfig())
 		inHandler(t, client, func(_ context.Context, own *dedupe.Operation) error {
 			op = own
@@ -386,14 +386,14 @@ func TestSendAfterTheHandlerReturnedIsRejected(t *testing.T) {
 	}
 }
 
-// onOutcome is a store that calls a hook just before it writes an operation's outcome.
-type onOutcome struct {
+// outcomeHookStore is a store that calls a hook just before it writes an operation's outcome.
+type outcomeHookStore struct {
 	store.Store
 
 	call func()
 }
 
-func (o onOutcome) CompareAndSwap(
+func (o outcomeHookStore) CompareAndSwap(
 	ctx context.Context, k dedupe.Key, e store.Precondition, r store.Record,
 ) (store.Record, error) {
 	if r.State != store.StateInProgress {

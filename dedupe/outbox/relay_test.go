@@ -22,9 +22,9 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A shop combines a store, a relay and a fake broker. The broker takes one second per call and records when it accepts
+// A relayFixture combines a store, a relay and a fake broker. The broker takes one second per call and records when it accepts
 // each message body.
-type shop struct {
+type relayFixture struct {
 	store.Store
 
 	client *dedupe.Client
@@ -36,9 +36,9 @@ type shop struct {
 	got      map[string][]time.Time
 }
 
-func newShop(t *testing.T) *shop {
+func newRelayFixture(t *testing.T) *relayFixture {
 	t.Helper()
-	s := &shop{Store: memstore.New(), got: map[string][]time.Time{}}
+	s := &relayFixture{Store: memstore.New(), got: map[string][]time.Time{}}
 	s.client = newClient(t, s, dedupe.AtLeastOnce(), dedupe.Config{Sender: outbox.SendFunc(s.send)})
 	var err error
 	s.relay, err = outbox.NewRelay(s.client, "ship")
@@ -48,7 +48,7 @@ func newShop(t *testing.T) *shop {
 	return s
 }
 
-func (s *shop) CompareAndSwap(
+func (s *relayFixture) CompareAndSwap(
 	ctx context.Context, k dedupe.Key, e store.Precondition, next store.Record,
 ) (store.Record, error) {
 	if s.readOnly {
@@ -58,7 +58,7 @@ func (s *shop) CompareAndSwap(
 }
 
 // send skips the rest of a message group once one of its messages is rejected, as real senders do.
-func (s *shop) send(_ context.Context, d store.OutboxBatch) (err error) {
+func (s *relayFixture) send(_ context.Context, d store.OutboxBatch) (err error) {
 	time.Sleep(time.Second)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -73,8 +73,8 @@ func (s *shop) send(_ context.Context, d store.OutboxBatch) (err error) {
 	return err
 }
 
-// leave stores messages but does not send them, as if the producer had crashed.
-func (s *shop) leave(t *testing.T, id string, messages ...dedupe.OutboxMessage) {
+// addUnsent stores messages but does not send them, as if the producer had crashed.
+func (s *relayFixture) addUnsent(t *testing.T, id string, messages ...dedupe.OutboxMessage) {
 	t.Helper()
 	for i := range messages {
 		messages[i].Key = cmp.Or(messages[i].Key, fmt.Sprint(id, ":", i))
@@ -88,13 +88,13 @@ func (s *shop) leave(t *testing.T, id string, messages ...dedupe.OutboxMessage) 
 	}
 }
 
-func (s *shop) run(t *testing.T, d time.Duration) {
+func (s *relayFixture) run(t *testing.T, d time.Duration) {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
 	s.relay.Run(ctx)
 }
 
-func (s *shop) wantCopies(t *testing.T, want string) {
+func (s *relayFixture) wantCopies(t *testing.T, want string) {
 	t.Helper()
 	got := map[string]int{}
 	for body, times := range s.got {
@@ -105,12 +105,12 @@ func (s *shop) wantCopies(t *testing.T, want string) {
 	}
 }
 
-func TestBrokenDestinationDoesNotFloodAnother(t *testing.T) {
+func TestBrokenDestinationCausesNoDuplicatesElsewhere(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newShop(t)
+		s := newRelayFixture(t)
 		s.rejected = "shipped"
-		s.leave(t, "parcel-3", dedupe.OutboxMessage{To: "labels", Body: []byte("label")},
+		s.addUnsent(t, "parcel-3", dedupe.OutboxMessage{To: "labels", Body: []byte("label")},
 			dedupe.OutboxMessage{To: "tracking", Group: "g", Body: []byte("packed")},
 			dedupe.OutboxMessage{To: "tracking", Group: "g", Body: []byte("shipped")},
 			dedupe.OutboxMessage{To: "tracking", Group: "g", Body: []byte("delivered")},
@@ -126,8 +126,8 @@ func TestBrokenDestinationDoesNotFloodAnother(t *testing.T) {
 func TestReadOnlyStoreDoesNotFloodADestination(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newShop(t)
-		s.leave(t, "parcel-3", dedupe.OutboxMessage{To: "labels", Body: []byte("label")})
+		s := newRelayFixture(t)
+		s.addUnsent(t, "parcel-3", dedupe.OutboxMessage{To: "labels", Body: []byte("label")})
 		s.readOnly = true
 		s.run(t, time.Hour)
 		s.wantCopies(t, "map[label:1]")
@@ -137,10 +137,10 @@ func TestReadOnlyStoreDoesNotFloodADestination(t *testing.T) {
 func TestRelaySendsTheOldestFirst(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newShop(t)
+		s := newRelayFixture(t)
 		s.rejected = "0" // A message keeps its place in line after a failed send.
 		for n := range 40 {
-			s.leave(t, strconv.Itoa(n), dedupe.OutboxMessage{To: "tracking", Body: []byte(strconv.Itoa(n))})
+			s.addUnsent(t, strconv.Itoa(n), dedupe.OutboxMessage{To: "tracking", Body: []byte(strconv.Itoa(n))})
 			time.Sleep(time.Minute)
 			if n == 0 && s.relay.RunOnce(t.Context()) == nil {
 				t.Fatal("the first RunOnce returned nil, want the broker's error")
@@ -158,9 +158,9 @@ func TestRelaySendsTheOldestFirst(t *testing.T) {
 	})
 }
 
-// A depot provides a store and a fake broker that several relays can share. The broker takes about 30 ms per message,
+// A multiRelayFixture provides a store and a fake broker that several relays can share. The broker takes about 30 ms per message,
 // and the name of the destination determines whether and how a send fails.
-type depot struct {
+type multiRelayFixture struct {
 	records *memstore.Store
 	client  *dedupe.Client
 
@@ -168,14 +168,14 @@ type depot struct {
 	got []string // the bodies that the broker has accepted
 }
 
-func newDepot(t *testing.T) *depot {
+func newMultiRelayFixture(t *testing.T) *multiRelayFixture {
 	t.Helper()
-	d := &depot{records: memstore.New()}
+	d := &multiRelayFixture{records: memstore.New()}
 	d.client = newClient(t, d.records, dedupe.AtLeastOnce(), dedupe.Config{Sender: outbox.SendFunc(d.send)})
 	return d
 }
 
-func (d *depot) send(ctx context.Context, dispatch store.OutboxBatch) (err error) {
+func (d *multiRelayFixture) send(ctx context.Context, dispatch store.OutboxBatch) (err error) {
 	for _, m := range dispatch.Messages {
 		time.Sleep(time.Duration(30+m.ID[0]%5) * time.Millisecond)
 		switch {
@@ -196,7 +196,7 @@ func (d *depot) send(ctx context.Context, dispatch store.OutboxBatch) (err error
 	return err
 }
 
-func (d *depot) sent() []string {
+func (d *multiRelayFixture) sent() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.Clone(d.got)
@@ -204,8 +204,8 @@ func (d *depot) sent() []string {
 
 func invoice(n int) dedupe.Key { return dedupe.Key{Operation: "invoice", ID: strconv.Itoa(n)} }
 
-// leave stores messages with the body n but does not send them, as if the producer had crashed.
-func (d *depot) leave(t *testing.T, n int, messages ...dedupe.OutboxMessage) {
+// addUnsent stores messages with the body n but does not send them, as if the producer had crashed.
+func (d *multiRelayFixture) addUnsent(t *testing.T, n int, messages ...dedupe.OutboxMessage) {
 	t.Helper()
 	for i := range messages {
 		messages[i].Operation = "bill"
@@ -221,7 +221,7 @@ func (d *depot) leave(t *testing.T, n int, messages ...dedupe.OutboxMessage) {
 	time.Sleep(time.Millisecond)
 }
 
-func (d *depot) newRelay(t *testing.T) *outbox.Relay {
+func (d *multiRelayFixture) newRelay(t *testing.T) *outbox.Relay {
 	t.Helper()
 	relay, err := outbox.NewRelay(d.client, "invoice")
 	if err != nil {
@@ -231,7 +231,7 @@ func (d *depot) newRelay(t *testing.T) *outbox.Relay {
 }
 
 // startRelay runs a relay until the test ends.
-func (d *depot) startRelay(t *testing.T) {
+func (d *multiRelayFixture) startRelay(t *testing.T) {
 	t.Helper()
 	var running sync.WaitGroup
 	relay := d.newRelay(t)
@@ -240,7 +240,7 @@ func (d *depot) startRelay(t *testing.T) {
 }
 
 // wantFirstWithin checks that the broker accepts its first message within limit.
-func (d *depot) wantFirstWithin(t *testing.T, limit time.Duration) {
+func (d *multiRelayFixture) wantFirstWithin(t *testing.T, limit time.Duration) {
 	t.Helper()
 	start := time.Now()
 	for len(d.sent()) == 0 && time.Since(start) < time.Hour {
@@ -257,9 +257,9 @@ func TestRelaysShareABacklog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const backlog, relays = 3000, 12
-		d := newDepot(t)
+		d := newMultiRelayFixture(t)
 		for n := range backlog {
-			d.leave(t, n, dedupe.OutboxMessage{To: "billing"})
+			d.addUnsent(t, n, dedupe.OutboxMessage{To: "billing"})
 		}
 		time.Sleep(15 * time.Second)
 		for range relays {
@@ -279,12 +279,12 @@ func TestRelaysShareABacklog(t *testing.T) {
 }
 
 // Each pass uses a new relay, to simulate a scheduled job that starts a new process every time.
-func TestScheduledPassDoesNotFlood(t *testing.T) {
+func TestScheduledRelayDoesNotResendAcceptedMessages(t *testing.T) {
 	t.Parallel()
 	for _, broken := range []string{"deleted", "frozen"} {
 		synctest.Test(t, func(t *testing.T) {
-			d := newDepot(t)
-			d.leave(t, 1, dedupe.OutboxMessage{To: "billing"}, dedupe.OutboxMessage{To: broken})
+			d := newMultiRelayFixture(t)
+			d.addUnsent(t, 1, dedupe.OutboxMessage{To: "billing"}, dedupe.OutboxMessage{To: broken})
 			for range 2 * 24 * 12 {
 				time.Sleep(5 * time.Minute)
 				if d.newRelay(t).RunOnce(t.Context()) == nil {
@@ -299,11 +299,11 @@ func TestScheduledPassDoesNotFlood(t *testing.T) {
 }
 
 // This test calls SendOutbox the same way that duplicate deliveries and reconcilers do.
-func TestReplaysDoNotFlood(t *testing.T) {
+func TestReplaysDoNotResendAcceptedMessages(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDepot(t)
-		d.leave(t, 1, dedupe.OutboxMessage{To: "billing"}, dedupe.OutboxMessage{To: "deleted"})
+		d := newMultiRelayFixture(t)
+		d.addUnsent(t, 1, dedupe.OutboxMessage{To: "billing"}, dedupe.OutboxMessage{To: "deleted"})
 		for range 20 {
 			rec, err := d.records.Load(t.Context(), invoice(1))
 			if err != nil {
@@ -323,40 +323,40 @@ func TestReplaysDoNotFlood(t *testing.T) {
 func TestNewMessageNeverCountsAsAccepted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDepot(t)
-		d.leave(t, 1, dedupe.OutboxMessage{To: "billing", Accepted: true})
+		d := newMultiRelayFixture(t)
+		d.addUnsent(t, 1, dedupe.OutboxMessage{To: "billing", Accepted: true})
 		if err := outbox.Flush(t.Context(), d.client, invoice(1)); err != nil || len(d.sent()) != 1 {
 			t.Errorf("got %v and %d copies, want nil and 1", err, len(d.sent()))
 		}
 	})
 }
 
-func TestFrozenDestinationDoesNotDelayAnother(t *testing.T) {
+func TestHungDestinationDoesNotDelayOthers(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	for _, broken := range []string{"frozen", "sluggish"} {
 		synctest.Test(t, func(t *testing.T) {
-			d := newDepot(t)
+			d := newMultiRelayFixture(t)
 			d.startRelay(t)
 			for n := range 900 {
-				d.leave(t, n, dedupe.OutboxMessage{To: broken})
+				d.addUnsent(t, n, dedupe.OutboxMessage{To: broken})
 				time.Sleep(time.Second)
 			}
-			d.leave(t, 999, dedupe.OutboxMessage{To: "billing"})
+			d.addUnsent(t, 999, dedupe.OutboxMessage{To: "billing"})
 			d.wantFirstWithin(t, 3*time.Minute)
 		})
 	}
 }
 
 // On Kafka, sends to one partition can hang while the rest of the topic is healthy.
-func TestFrozenMessagesDoNotStarveTheirDestination(t *testing.T) {
+func TestHungMessagesDoNotBlockRestOfDestination(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDepot(t)
+		d := newMultiRelayFixture(t)
 		for n := range 40 {
-			d.leave(t, n, dedupe.OutboxMessage{To: "billing", Group: "frozen"})
+			d.addUnsent(t, n, dedupe.OutboxMessage{To: "billing", Group: "frozen"})
 		}
-		d.leave(t, 999, dedupe.OutboxMessage{To: "billing"})
+		d.addUnsent(t, 999, dedupe.OutboxMessage{To: "billing"})
 		d.startRelay(t)
 		d.wantFirstWithin(t, 10*time.Minute)
 	})
@@ -375,9 +375,9 @@ func TestRelayLogsTheRawKeyOnlyWithLogRawKeys(t *testing.T) {
 	t.Parallel()
 	for _, raw := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newShop(t)
+			s := newRelayFixture(t)
 			s.rejected = "label"
-			s.leave(t, "parcel-3", dedupe.OutboxMessage{To: "labels", Body: []byte("label")})
+			s.addUnsent(t, "parcel-3", dedupe.OutboxMessage{To: "labels", Body: []byte("label")})
 			var log strings.Builder
 			var err error
 			s.relay, err = outbox.NewRelay(newClient(t, s, dedupe.AtLeastOnce(), dedupe.Config{

@@ -50,7 +50,7 @@ func TestErrorKeepsTheProvidersCodeAndNoOtherText(t *testing.T) {
 	}
 }
 
-func TestUnreadableBodyCostsOnlyTheCode(t *testing.T) {
+func TestUnreadableBodyIsStillClassifiedByStatus(t *testing.T) {
 	t.Parallel()
 	resp := &http.Response{StatusCode: http.StatusBadRequest, Body: io.NopCloser(iotest.ErrReader(io.ErrClosedPipe))}
 	if got := stateAfter(t, nil, resp); got != declined {

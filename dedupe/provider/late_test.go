@@ -40,7 +40,7 @@ func (b *bank) abandon(ctx context.Context) (finish func()) {
 	}
 }
 
-func TestStepThatOnlyStopsWaitingIsInDoubt(t *testing.T) {
+func TestAbandonedRequestLeavesOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	for name, gaveUp := range map[string]error{
 		"a circuit breaker":              errors.New("the breaker timed out"),
@@ -59,7 +59,7 @@ func TestStepThatOnlyStopsWaitingIsInDoubt(t *testing.T) {
 	}
 }
 
-func TestErrorOfATransportProvesThatNothingLeft(t *testing.T) {
+func TestDialErrorProvesRequestWasNotSent(t *testing.T) {
 	t.Parallel()
 	refused := &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 	for _, failure := range []error{refused, &net.DNSError{}, &net.OpError{Op: "proxyconnect", Err: refused}} {
@@ -77,7 +77,7 @@ func TestErrorOfATransportProvesThatNothingLeft(t *testing.T) {
 	}
 }
 
-func TestRequestThatLeavesBetweenTheErrorAndTheStepsEndIsADoubt(t *testing.T) {
+func TestRequestSentAfterClassificationLeavesOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	onBothProtocols(t, "the late request gets a response", func(t *testing.T, b *bank) {
 		r := inStep(t, func(ctx context.Context) error {
@@ -92,7 +92,7 @@ func TestRequestThatLeavesBetweenTheErrorAndTheStepsEndIsADoubt(t *testing.T) {
 
 // A request may fail before it gets a connection or writes its headers. In neither case may the step close a shared
 // connection after it has returned.
-func TestEndedStepLeavesTheSharedConnectionOpen(t *testing.T) {
+func TestFinishedStepLeavesSharedConnectionOpen(t *testing.T) {
 	t.Parallel()
 	for _, calls := range []string{"200", "dead.test", "200 200"} {
 		t.Run(calls, func(t *testing.T) {
@@ -113,7 +113,7 @@ func TestEndedStepLeavesTheSharedConnectionOpen(t *testing.T) {
 
 // If the application reuses one ClientTrace, httptrace merges every step's hooks into it. The hooks of earlier steps
 // must not block later requests.
-func TestSharedTraceDoesNotStopLaterSteps(t *testing.T) {
+func TestSharedTraceDoesNotBlockLaterSteps(t *testing.T) {
 	t.Parallel()
 	onBothProtocols(t, "three steps", func(t *testing.T, b *bank) {
 		shared := &httptrace.ClientTrace{}
@@ -147,7 +147,7 @@ func TestContextThatOutlivesItsStepStillFetchesTokens(t *testing.T) {
 
 // A client may retain the context of the first step that used it. That step's request counts must not be used to
 // classify a later request.
-func TestContextOfAnEndedStepProvesNothing(t *testing.T) {
+func TestErrorWithFinishedStepContextIsInconclusive(t *testing.T) {
 	t.Parallel()
 	for first, later := range map[string]string{"dead.test": "pay/cut", "200": "pay/504 429"} {
 		onBothProtocols(t, later, func(t *testing.T, b *bank) {

@@ -38,7 +38,7 @@ func (b *bank) want(t *testing.T, got, want store.State, payments int32) {
 	}
 }
 
-func TestSecondRequestIsStoppedAndTheReasonSaysWhatToDo(t *testing.T) {
+func TestSecondRequestIsBlockedWithActionableReason(t *testing.T) {
 	t.Parallel()
 	for name, effect := range map[string]func(context.Context, *bank) error{
 		"a retry":    func(ctx context.Context, b *bank) error { return b.pay(ctx, "pay/504 pay/200") },
@@ -141,7 +141,7 @@ func (b *bank) payAndReset(_ *http.Server, c *tls.Conn, _ http.Handler) {
 	}
 }
 
-func TestOnlyAKeyLetsAStepRepeatItsRequest(t *testing.T) {
+func TestOnlySameKeyOrAtLeastOnceAllowsRepeatedRequest(t *testing.T) {
 	t.Parallel()
 	find := func(context.Context, reconcile.Query) (string, bool, error) { return "", false, nil }
 	mixed := reconcile.Lookup(time.Minute, reconcile.SameKey("keyed", time.Hour), reconcile.Step("pay", find))
@@ -171,7 +171,7 @@ func TestOnlyAKeyLetsAStepRepeatItsRequest(t *testing.T) {
 	}
 }
 
-func TestReadOnlyRequestsAreNeitherCountedNorStopped(t *testing.T) {
+func TestReadOnlyRequestsAreNeitherCountedNorBlocked(t *testing.T) {
 	t.Parallel()
 	for calls, want := range map[string]store.State{"pay/200": paid, "402": declined, "dead.test": notStarted} {
 		onBothProtocols(t, calls, func(t *testing.T, b *bank) {
@@ -189,7 +189,7 @@ func TestReadOnlyRequestsAreNeitherCountedNorStopped(t *testing.T) {
 	}
 }
 
-func TestNoStatusOfAReadOnlyRequestIsTrusted(t *testing.T) {
+func TestStatusOfReadOnlyRequestIsInconclusive(t *testing.T) {
 	t.Parallel()
 	onBothProtocols(t, "a payment mistakenly marked ReadOnly", func(t *testing.T, b *bank) {
 		r := inStep(t, func(ctx context.Context) error { return b.pay(provider.ReadOnly(ctx), "pay/504 429") })
@@ -197,7 +197,7 @@ func TestNoStatusOfAReadOnlyRequestIsTrusted(t *testing.T) {
 	})
 }
 
-func TestTracesOfTheApplicationSeeEachRequest(t *testing.T) {
+func TestApplicationTraceHooksSeeEachRequest(t *testing.T) {
 	t.Parallel()
 	traced := func(ctx context.Context, n *atomic.Int32) context.Context {
 		return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotFirstResponseByte: func() { n.Add(1) }})
@@ -219,7 +219,7 @@ func TestTracesOfTheApplicationSeeEachRequest(t *testing.T) {
 	})
 }
 
-func TestDumpForADebugLogIsNoRequest(t *testing.T) {
+func TestDebugDumpIsNotCountedAsRequest(t *testing.T) {
 	t.Parallel()
 	for calls, want := range map[string]store.State{
 		"pay/200": paid, "402": declined, "pay/504 pay/200": inDoubt, "pay/die": inDoubt,
@@ -237,14 +237,14 @@ func TestDumpForADebugLogIsNoRequest(t *testing.T) {
 				if err == nil && resp.StatusCode == http.StatusOK {
 					return nil
 				}
-				return byHand(ctx, resp, err)
+				return classifyNaively(ctx, resp, err)
 			})
 			b.want(t, r.State, want, min(int32(strings.Count(calls, "pay")), 1))
 		})
 	}
 }
 
-func TestLookupOfAnOperationInsideAStepIsNotWatched(t *testing.T) {
+func TestNestedLookupDoesNotInheritOuterStepTrace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		asked := 0
@@ -275,7 +275,7 @@ func TestLookupOfAnOperationInsideAStepIsNotWatched(t *testing.T) {
 
 // The payment request does not use the step's context, but its debug dump does. The dump must not be mistaken for
 // evidence that the request was never sent.
-func TestDumpAloneDoesNotProveThatNothingLeft(t *testing.T) {
+func TestDebugDumpDoesNotProveRequestWasNotSent(t *testing.T) {
 	t.Parallel()
 	b := newBank(t, 1)
 	b.Client().CloseIdleConnections() // net/http does not retry automatically on a new connection.

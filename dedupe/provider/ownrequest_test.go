@@ -56,7 +56,7 @@ func wantRedirected(t *testing.T, r engine.RunResult) {
 	}
 }
 
-func TestPageBehindARedirectIsNoPayment(t *testing.T) {
+func TestSuccessAfterRedirectIsNotProofOfPayment(t *testing.T) {
 	t.Parallel()
 	for _, target := range []string{"301?/200", "302?/200", "303?/200", "302?/307?/200", "307?/302?/200"} {
 		onBothProtocols(t, target, func(t *testing.T, b *bank) {
@@ -86,7 +86,7 @@ func TestStepNoticesARedirectThatAnSDKHides(t *testing.T) {
 	}
 }
 
-func TestResponseToTheStepsOwnRequestCounts(t *testing.T) {
+func TestResponseToOwnRequestCompletesStep(t *testing.T) {
 	t.Parallel()
 	for name, effect := range map[string]func(context.Context, *bank) error{
 		"a 308 repeats the request": func(ctx context.Context, b *bank) error { return b.pay(ctx, "308?/pay/200") },
@@ -117,7 +117,7 @@ func TestResponseToTheStepsOwnRequestCounts(t *testing.T) {
 	}
 }
 
-func TestFailedReadDoesNotUndoThePaymentBeforeIt(t *testing.T) {
+func TestFailedReadAfterPaymentLeavesOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	for name, effect := range map[string]func(context.Context, *bank) error{
 		"the login for a retry fails": func(ctx context.Context, b *bank) error {

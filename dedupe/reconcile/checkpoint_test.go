@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-func TestLostResponseOfTheCheckpointLosesNoProgress(t *testing.T) {
+func TestScanContinuesWhenCheckpointWriteResponseIsLost(t *testing.T) {
 	t.Parallel()
 	for name, lost := range map[string]int64{"first write": 1, "renewal": 2, "release": 3} {
 		t.Run(name, func(t *testing.T) {
@@ -21,7 +21,7 @@ func TestLostResponseOfTheCheckpointLosesNoProgress(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				table := newLargeTable(72e6, true) // This size requires scanning 1,000 records per second.
 				var writes atomic.Int64
-				table.failing(func(call string) error {
+				table.setFault(func(call string) error {
 					if call == "response of swap" && writes.Add(1) == lost {
 						return errDown
 					}
@@ -41,14 +41,14 @@ func TestLostResponseOfTheCheckpointLosesNoProgress(t *testing.T) {
 	}
 }
 
-func TestStopDuringARenewalStillReleasesTheLease(t *testing.T) {
+func TestShutdownDuringRenewalStillReleasesLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		table := newLargeTable(72e6, true)
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		var writes atomic.Int64
-		table.failing(func(call string) error {
+		table.setFault(func(call string) error {
 			if call == "response of swap" && writes.Add(1) == 2 {
 				stop()
 				return ctx.Err()
@@ -76,7 +76,7 @@ func (slowLists) Describe() store.Capabilities {
 	}}
 }
 
-func TestRareShortRunsReachTheEndOfSlowLists(t *testing.T) {
+func TestInfrequentShortRunsEventuallyFinishSlowLists(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestReconciler(t, newClient(t, slowLists{memstore.New()}, withoutLookups), withoutLookups,

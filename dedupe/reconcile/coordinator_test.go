@@ -26,7 +26,7 @@ func (p *process) runOnceFor(d time.Duration) {
 
 // The lease holder cannot reach the provider and no messages will be redelivered, so the records can be resolved only
 // if another process takes over.
-func TestProcessWhoseLookupsFailMakesWayForAnother(t *testing.T) {
+func TestAnotherProcessTakesOverWhenLookupsFail(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(_ *testing.T, f *fleet) {
 		keys := make([]dedupe.Key, 50)
@@ -35,7 +35,7 @@ func TestProcessWhoseLookupsFailMakesWayForAnother(t *testing.T) {
 		}
 		f.put("a", "asked", len(keys), awaitingLookup)
 		holder := f.process()
-		holder.lookup = closed
+		holder.lookup = failLookup
 		holder.serving("a").start()
 		time.Sleep(30 * time.Second)
 		f.process().serving("a").start()
@@ -44,7 +44,7 @@ func TestProcessWhoseLookupsFailMakesWayForAnother(t *testing.T) {
 	})
 }
 
-func TestProviderOutageInterruptsNeitherCountNorScan(t *testing.T) {
+func TestProviderOutageDoesNotInterruptCountingOrScanning(t *testing.T) {
 	t.Parallel()
 	for _, processes := range []int{1, 3} {
 		inFleet(t, func(t *testing.T, f *fleet) {
@@ -52,12 +52,12 @@ func TestProviderOutageInterruptsNeitherCountNorScan(t *testing.T) {
 			var all []*process
 			for range processes {
 				p := f.process()
-				p.lookup = closed
+				p.lookup = failLookup
 				p.serving("a").start()
 				all = append(all, p)
 			}
 			time.Sleep(3 * time.Minute)
-			f.staysFresh(0, all...)
+			f.wantStaysFresh(0, all...)
 			readings, pages := f.readings.Load(), f.pages.Load()
 			if readings < 63 || readings > 90 || pages < segments {
 				t.Errorf("got %d list reads and %d pages from %d processes, want about 1 read/min and a full scan",
@@ -67,7 +67,7 @@ func TestProviderOutageInterruptsNeitherCountNorScan(t *testing.T) {
 	}
 }
 
-func TestRecordsThatTheScanFoundOutliveItsProcess(t *testing.T) {
+func TestRecordsFoundByScanAreResolvedByNextProcess(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(t *testing.T, f *fleet) {
 		keys, first, next := f.abandon(reconcileGroup, "a", 100), f.process(), f.process()
@@ -82,7 +82,7 @@ func TestRecordsThatTheScanFoundOutliveItsProcess(t *testing.T) {
 	})
 }
 
-func TestRunOnceBesideAHolderOnlyReadsTheLists(t *testing.T) {
+func TestRunOnceOnlyReadsListsWhileAnotherProcessHoldsLease(t *testing.T) {
 	t.Parallel()
 	for _, holderRuns := range []bool{true, false} {
 		inFleet(t, func(t *testing.T, f *fleet) {
@@ -175,7 +175,7 @@ func (s *hangingStore) Describe() store.Capabilities {
 
 // A store call must time out. Otherwise the stuck process would keep renewing its lease, and no other process would
 // take over.
-func TestHungStoreCallStopsNeitherCountNorScan(t *testing.T) {
+func TestHungStoreCallDoesNotBlockCountingOrScanning(t *testing.T) {
 	t.Parallel()
 	for _, call := range []string{"list", "scan", "size", "record", "checkpoint"} {
 		t.Run(call, func(t *testing.T) {
@@ -194,7 +194,7 @@ func TestHungStoreCallStopsNeitherCountNorScan(t *testing.T) {
 	}
 }
 
-func TestHungCheckpointLeavesRunOnceTimeForTheLists(t *testing.T) {
+func TestRunOnceStillReadsListsWhenCheckpointLoadHangs(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(t *testing.T, f *fleet) {
 		r := newTestReconciler(t, newClient(t, &hangingStore{Store: f.table, call: "checkpoint"}, withoutLookups),
@@ -207,11 +207,11 @@ func TestHungCheckpointLeavesRunOnceTimeForTheLists(t *testing.T) {
 	})
 }
 
-func TestRunOnceDoesNotPassAnOldCountAsFresh(t *testing.T) {
+func TestRunOnceDoesNotReportStaleCountAsFresh(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(t *testing.T, f *fleet) {
-		table, pages := &counted{Store: f.table}, 0
-		table.failing(func(call string) error {
+		table, pages := &spyStore{Store: f.table}, 0
+		table.setFault(func(call string) error {
 			if call != "troubled" {
 				return nil
 			}
@@ -237,18 +237,18 @@ func TestRunOnceDoesNotPassAnOldCountAsFresh(t *testing.T) {
 }
 
 // The scan has to load every record, but leaves each one unchanged because its maximum latency has not yet elapsed.
-func TestScanGetsPastAPageThatOutlastsAnInvocation(t *testing.T) {
+func TestScanProgressesWhenPageTakesLongerThanOneInvocation(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(t *testing.T, f *fleet) {
 		f.abandon(reconcileGroup, "pay", 100)
-		table := &counted{Store: f.table}
-		table.failing(func(string) error {
+		table := &spyStore{Store: f.table}
+		table.setFault(func(string) error {
 			time.Sleep(300 * time.Millisecond)
 			return nil
 		})
 		for range 6 {
 			r := newTestReconciler(t, newClient(t, table, withoutLookups),
-				reconcile.Lookup(6*time.Hour, closed),
+				reconcile.Lookup(6*time.Hour, failLookup),
 				config{Timeouts: engine.Timeouts{ScanSegments: 1}})
 			ctx, cancel := context.WithTimeout(t.Context(), 23*time.Second)
 			_, err := r.RunOnce(ctx)

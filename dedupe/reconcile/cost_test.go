@@ -19,17 +19,17 @@ import (
 
 // If a record is reserved by another reconciler or is waiting for its message to be redelivered, the reconciler checks
 // it again as soon as it can act on it.
-func TestLookingAgainInTime(t *testing.T) {
+func TestRecordIsRecheckedAsSoonAsItIsDue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		client, b, w := newClient(t, memstore.New(), withoutLookups), newBank(), &watch{}
-		dies(t, client, "taken", begins(t, b, true))
+		client, b, w := newClient(t, memstore.New(), withoutLookups), newBank(), &eventLog{}
+		runAndCrash(t, client, "taken", startStep(t, b, true))
 		dedupetest.RunHandler(t.Context(), claim(t, client, "retryable").Operation,
 			func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				return dedupe.Result{}, dedupe.NotCommitted(errors.New("busy"))
 			})
 		time.Sleep(5 * time.Minute)
-		silent := lookupRecovery(closed)
+		silent := lookupRecovery(failLookup)
 		if c, err := newTestReconciler(t, client, silent, settings).RunOnce(t.Context()); err != nil ||
 			c.StillUnknown != 1 {
 			t.Fatalf("%+v, %v", c, err)
@@ -45,7 +45,7 @@ func TestLookingAgainInTime(t *testing.T) {
 			t.Errorf("record reserved by another reconciler: got %v, want completed once the reservation expired", got)
 		}
 		time.Sleep(24 * time.Hour)
-		if w.of(reconcile.KindNeedsAttention) != 1 {
+		if w.countOf(reconcile.KindNeedsAttention) != 1 {
 			t.Errorf("record that was never redelivered: got events %+v, want one KindNeedsAttention", w.snapshot())
 		}
 	})
@@ -53,10 +53,10 @@ func TestLookingAgainInTime(t *testing.T) {
 
 // The owner's final write lands after the reconciler reads the record but before it reserves it. The maximum latency
 // must be measured from that write.
-func TestOwnerWritesBetweenReadAndTake(t *testing.T) {
+func TestOwnerWriteBeforeReservationPostponesLookup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		store, b := &counted{Store: memstore.New()}, newBank()
+		store, b := &spyStore{Store: memstore.New()}, newBank()
 		client := newClient(t, store, withoutLookups)
 		report := make(chan struct{})
 		var wrote, lookedUp time.Time
@@ -65,15 +65,15 @@ func TestOwnerWritesBetweenReadAndTake(t *testing.T) {
 		go func() {
 			defer close(ended)
 			dedupetest.RunHandler(t.Context(), op, inStep(func(context.Context, string) (string, error) {
-				store.failing(func(string) error { return errDown }) // Make the owner's lease renewals fail.
+				store.setFault(func(string) error { return errDown }) // Make the owner's lease renewals fail.
 				<-report
-				store.failing(func(string) error { return nil })
-				return "", errClosed
+				store.setFault(func(string) error { return nil })
+				return "", errBankDown
 			}))
 			wrote = time.Now()
 		}()
-		mine := &counted{Store: store.Store}
-		mine.failing(func(call string) error {
+		mine := &spyStore{Store: store.Store}
+		mine.setFault(func(call string) error {
 			if call == "swap" && wrote.IsZero() { // The reconciler has read the record, so let the owner write.
 				close(report)
 				<-ended
@@ -98,11 +98,11 @@ func TestOwnerWritesBetweenReadAndTake(t *testing.T) {
 }
 
 // The reconciler rarely or never loads records that belong to other operations or are waiting for an operator.
-func TestWhatIsNotOursIsNotRead(t *testing.T) {
+func TestRecordsTheReconcilerCannotResolveAreRarelyLoaded(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		store, b := &counted{Store: memstore.New()}, newBank()
+		store, b := &spyStore{Store: memstore.New()}, newBank()
 		client := newClient(t, store, withoutLookups)
 		for i, operation := range []string{"other", "other", "pay"} {
 			key := dedupe.Key{Operation: operation, ID: fmt.Sprint("k-", i)}
@@ -112,12 +112,12 @@ func TestWhatIsNotOursIsNotRead(t *testing.T) {
 			}
 			if i > 0 { // The first record stays in progress, and the other two need attention.
 				dedupetest.RunHandler(t.Context(), a.Operation,
-					inStep(func(context.Context, string) (string, error) { return "", errClosed }))
+					inStep(func(context.Context, string) (string, error) { return "", errBankDown }))
 			}
 		}
 		silent := lookupRecovery(func(ctx context.Context, q reconcile.Query) (string, bool, error) {
 			_, _, _ = b.lookup(ctx, q)
-			return closed(ctx, q)
+			return failLookup(ctx, q)
 		})
 		store.loads.Store(0)
 		stop := startReconciler(t, newTestReconciler(t, client, silent, with(func(c *config) {
@@ -135,10 +135,10 @@ func TestWhatIsNotOursIsNotRead(t *testing.T) {
 }
 
 // The reconciler buffers a limited number of enqueued keys. It drops the rest and relies on the attention list instead.
-func TestHintsAreBounded(t *testing.T) {
+func TestEnqueueDropsKeysBeyondItsLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		store := &counted{Store: memstore.New()}
+		store := &spyStore{Store: memstore.New()}
 		r := newTestReconciler(t, newClient(t, store, withoutLookups), lookupRecovery(newBank().lookup), settings)
 		for i := range 12_000 {
 			r.Enqueue(keyOf(i))
@@ -153,11 +153,11 @@ func TestHintsAreBounded(t *testing.T) {
 }
 
 // A panic in the Observe callback does not stop the reconciler, and a shutdown is not reported as an error.
-func TestObserveAndStop(t *testing.T) {
+func TestObserverPanicAndShutdownCauseNoErrorEvents(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		client, b, w := newClient(t, memstore.New(), withoutLookups), newBank(), &watch{}
-		dies(t, client, 1, begins(t, b, true))
+		client, b, w := newClient(t, memstore.New(), withoutLookups), newBank(), &eventLog{}
+		runAndCrash(t, client, 1, startStep(t, b, true))
 		time.Sleep(5 * time.Minute)
 		stop := startReconciler(t, newTestReconciler(t, client, lookupRecovery(b.lookup), with(func(c *config) {
 			c.ScanInterval, c.ScanSegments = time.Second, 1
@@ -168,19 +168,19 @@ func TestObserveAndStop(t *testing.T) {
 		})))
 		time.Sleep(time.Minute)
 		stop()
-		if got := stateOf(t, client, 1); got != store.StateCompleted || w.of(reconcile.KindError) != 0 {
+		if got := stateOf(t, client, 1); got != store.StateCompleted || w.countOf(reconcile.KindError) != 0 {
 			t.Errorf("got state %v and events %+v, want completed and no error events", got, w.events)
 		}
 	})
 }
 
 // Once the backoff between lookups reaches its maximum, it stays there no matter how many more lookups fail.
-func TestLongestPause(t *testing.T) {
+func TestLookupBackoffStaysAtMaximum(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client := newClient(t, memstore.New(), withoutLookups)
-		dies(t, client, 1, begins(t, newBank(), false))
+		runAndCrash(t, client, 1, startStep(t, newBank(), false))
 		var last time.Time
 		lookedUp := 0
 		by := lookupRecovery(func(context.Context, reconcile.Query) (string, bool, error) {
@@ -188,7 +188,7 @@ func TestLongestPause(t *testing.T) {
 				t.Errorf("lookup %d ran %v after the previous one, want at least 1h", lookedUp, time.Since(last))
 			}
 			last = time.Now()
-			return "", false, errClosed
+			return "", false, errBankDown
 		})
 		stop := startReconciler(t, newTestReconciler(t, client, by, with(func(c *config) {
 			c.MaxLookups = 100

@@ -14,30 +14,30 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// counted is a store that supports fault injection and counts record loads, excluding checkpoints.
-type counted struct {
+// spyStore is a store that supports fault injection and counts record loads, excluding checkpoints.
+type spyStore struct {
 	*memstore.Store
 
 	loads atomic.Int64
 	fail  atomic.Pointer[func(call string) error]
 }
 
-func (c *counted) failing(f func(call string) error) { c.fail.Store(&f) }
+func (c *spyStore) setFault(f func(call string) error) { c.fail.Store(&f) }
 
-func (c *counted) err(call string) error {
+func (c *spyStore) err(call string) error {
 	if f := c.fail.Load(); f != nil {
 		return (*f)(call)
 	}
 	return nil
 }
 
-func (c *counted) Describe() store.Capabilities {
+func (c *spyStore) Describe() store.Capabilities {
 	caps := c.Store.Describe()
 	caps.List = c.List
 	return caps
 }
 
-func (c *counted) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
+func (c *spyStore) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 	if !strings.HasPrefix(key.ID, engine.CheckpointFingerprint) {
 		c.loads.Add(1)
 	}
@@ -47,7 +47,7 @@ func (c *counted) Load(ctx context.Context, key dedupe.Key) (store.Record, error
 	return c.Store.Load(ctx, key)
 }
 
-func (c *counted) CompareAndSwap(
+func (c *spyStore) CompareAndSwap(
 	ctx context.Context, key dedupe.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
 	if err := c.err("swap"); err != nil {
@@ -60,7 +60,7 @@ func (c *counted) CompareAndSwap(
 	return cur, err
 }
 
-func (c *counted) List(ctx context.Context, q store.Query) (store.Page, error) {
+func (c *spyStore) List(ctx context.Context, q store.Query) (store.Page, error) {
 	call := "scan"
 	if q.Attention || q.AwaitingRelay {
 		call, q.Limit = "troubled", min(q.Limit, 3) // Force pagination.
@@ -73,24 +73,24 @@ func (c *counted) List(ctx context.Context, q store.Query) (store.Page, error) {
 
 var errDown = errors.New("the store is down")
 
-// skewed is a store that reports the local clock as being ahead of the store's clock.
-type skewed struct {
+// skewedStore is a store that reports the local clock as being ahead of the store's clock.
+type skewedStore struct {
 	*memstore.Store
 
 	ahead time.Duration
 }
 
-func (s skewed) Describe() store.Capabilities {
+func (s skewedStore) Describe() store.Capabilities {
 	caps := s.Store.Describe()
 	caps.ClockSkew = s.ClockSkew
 	return caps
 }
 
-func (s skewed) ClockSkew() (time.Duration, bool) { return s.ahead, true }
+func (s skewedStore) ClockSkew() (time.Duration, bool) { return s.ahead, true }
 
 // longList is a store whose attention list has many records, all of them waiting for an operator.
 type longList struct {
-	*counted
+	*spyStore
 
 	at time.Time
 }
@@ -105,7 +105,7 @@ func (l longList) Describe() store.Capabilities {
 
 func (l longList) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 	if strings.HasPrefix(key.ID, engine.CheckpointFingerprint) {
-		return l.counted.Load(ctx, key)
+		return l.spyStore.Load(ctx, key)
 	}
 	l.loads.Add(1)
 	return store.Record{
@@ -116,7 +116,7 @@ func (l longList) Load(ctx context.Context, key dedupe.Key) (store.Record, error
 
 func (l longList) List(ctx context.Context, q store.Query) (got store.Page, err error) {
 	if !q.Attention {
-		return l.counted.List(ctx, q)
+		return l.spyStore.List(ctx, q)
 	}
 	first, _ := strconv.Atoi(q.Cursor)
 	for i := first; i < min(first+q.Limit, listedRecords); i++ {
@@ -128,10 +128,10 @@ func (l longList) List(ctx context.Context, q store.Query) (got store.Page, err 
 	return got, nil
 }
 
-// bare is a store that does not support listing.
-type bare struct{ store.Store }
+// unlistableStore is a store that does not support listing.
+type unlistableStore struct{ store.Store }
 
-func (bare) Describe() store.Capabilities { return store.Capabilities{} }
+func (unlistableStore) Describe() store.Capabilities { return store.Capabilities{} }
 
 // faultySegment is a store that panics when the given segment is scanned.
 type faultySegment struct {

@@ -55,9 +55,11 @@ func void(find reconcile.LookupFunc) dedupe.Recovery {
 	return reconcile.Void(maxLatency, find)
 }
 
-var errClosed = errors.New("the bank does not respond")
+var errBankDown = errors.New("the bank does not respond")
 
-func closed(context.Context, reconcile.Query) (string, bool, error) { return "", false, errClosed }
+func failLookup(context.Context, reconcile.Query) (string, bool, error) {
+	return "", false, errBankDown
+}
 
 func newClient(t *testing.T, store store.Store, recovery dedupe.Recovery) *dedupe.Client {
 	t.Helper()
@@ -105,8 +107,8 @@ func claim(t *testing.T, client *dedupe.Client, id any) engine.ClaimResult {
 	return a
 }
 
-// dies simulates a worker that claims an operation, runs the handler and crashes before recording the outcome.
-func dies(t *testing.T, client *dedupe.Client, id any, handler func(ctx context.Context, op *dedupe.Operation)) {
+// runAndCrash simulates a worker that claims an operation, runs the handler and crashes before recording the outcome.
+func runAndCrash(t *testing.T, client *dedupe.Client, id any, handler func(ctx context.Context, op *dedupe.Operation)) {
 	t.Helper()
 	gone := make(chan struct{})
 	close(gone)
@@ -124,8 +126,8 @@ func dies(t *testing.T, client *dedupe.Client, id any, handler func(ctx context.
 	<-done
 }
 
-// begins returns a handler whose step starts but gets no response. If pays is true, the payment is made anyway.
-func begins(t *testing.T, b *bank, pays bool) func(context.Context, *dedupe.Operation) {
+// startStep returns a handler whose step starts but gets no response. If pays is true, the payment is made anyway.
+func startStep(t *testing.T, b *bank, pays bool) func(context.Context, *dedupe.Operation) {
 	t.Helper()
 	return func(ctx context.Context, op *dedupe.Operation) {
 		ctx = context.WithoutCancel(ctx)
@@ -133,19 +135,19 @@ func begins(t *testing.T, b *bank, pays bool) func(context.Context, *dedupe.Oper
 			if pays {
 				b.pay(key)
 			}
-			return "", errClosed
+			return "", errBankDown
 		})
-		if !errors.Is(err, errClosed) {
+		if !errors.Is(err, errBankDown) {
 			t.Errorf("step: %v", err)
 		}
 	}
 }
 
-// suspects creates a record that needs attention because its step got no response.
-func suspects(t *testing.T, client *dedupe.Client, id any) {
+// makeUnknown creates a record that needs attention because its step got no response.
+func makeUnknown(t *testing.T, client *dedupe.Client, id any) {
 	t.Helper()
 	dedupetest.RunHandler(t.Context(), claim(t, client, id).Operation,
-		inStep(func(context.Context, string) (string, error) { return "", errClosed }))
+		inStep(func(context.Context, string) (string, error) { return "", errBankDown }))
 }
 
 // inStep returns a handler that runs effect as its only step and returns the provider ID.
@@ -214,7 +216,7 @@ func (b *bank) lookup(_ context.Context, q reconcile.Query) (string, bool, error
 	return b.respond(q, false)
 }
 
-func (b *bank) voids(_ context.Context, q reconcile.Query) (string, bool, error) {
+func (b *bank) voidLookup(_ context.Context, q reconcile.Query) (string, bool, error) {
 	return b.respond(q, true)
 }
 
@@ -231,27 +233,27 @@ func (b *bank) respond(q reconcile.Query, void bool) (id string, found bool, _ e
 	return "", false, nil
 }
 
-// watch records the events that a reconciler emits.
-type watch struct {
+// eventLog records the events that a reconciler emits.
+type eventLog struct {
 	mu     sync.Mutex
 	events []reconcile.Event
 	at     []time.Time
 }
 
-func (w *watch) observe(_ context.Context, e reconcile.Event) {
+func (w *eventLog) observe(_ context.Context, e reconcile.Event) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.events, w.at = append(w.events, e), append(w.at, time.Now())
 }
 
 // snapshot returns a copy of the events so far. It is safe to call while the reconciler is running.
-func (w *watch) snapshot() []reconcile.Event {
+func (w *eventLog) snapshot() []reconcile.Event {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(w.events)
 }
 
-func (w *watch) of(kind reconcile.Kind) (n int) {
+func (w *eventLog) countOf(kind reconcile.Kind) (n int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, e := range w.events {

@@ -28,7 +28,7 @@ func exhaust(t *testing.T, records store.Store, recovery dedupe.Recovery, id int
 		t.Fatal(err)
 	}
 	dedupetest.RunHandler(t.Context(), a.Operation, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
-		return dedupe.Result{}, dedupe.NotCommitted(errClosed)
+		return dedupe.Result{}, dedupe.NotCommitted(errBankDown)
 	})
 }
 

@@ -57,13 +57,13 @@ func TestListedMessagesAreResentWithoutAScan(t *testing.T) {
 		p.cfg.ScanInterval = reconcile.NeverScan
 		p.serving("a").start()
 		time.Sleep(time.Minute)
-		if told := p.events.of(reconcile.KindSent); sent.Load() != 3 || told != 3 {
+		if told := p.events.countOf(reconcile.KindSent); sent.Load() != 3 || told != 3 {
 			t.Errorf("sent %d messages and reported %d, want only the 3 from operation a", sent.Load(), told)
 		}
 	})
 }
 
-func TestAShortInvocationGetsPastASilentDestination(t *testing.T) {
+func TestUnresponsiveDestinationDoesNotBlockShortInvocation(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(t *testing.T, f *fleet) {
 		f.put("a", "stuck", 100, withOlderSilentMessage)
@@ -71,13 +71,13 @@ func TestAShortInvocationGetsPastASilentDestination(t *testing.T) {
 		p, sent := f.sendingProcess()
 		p.cfg.ScanInterval = reconcile.NeverScan
 		p.serving("a").invokeFor(10 * time.Second)
-		if failed := p.events.of(reconcile.KindNotSent); sent.Load() != 20 || failed == 0 {
+		if failed := p.events.countOf(reconcile.KindNotSent); sent.Load() != 20 || failed == 0 {
 			t.Errorf("sent %d and reported %d failures, want 20 and at least 1", sent.Load(), failed)
 		}
 	})
 }
 
-func TestAShortInvocationRecordsWhatItHasSent(t *testing.T) {
+func TestShortInvocationRecordsSentMessages(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(t *testing.T, f *fleet) {
 		f.put("a", "half", 1, func(rec *store.Record) {
@@ -89,7 +89,7 @@ func TestAShortInvocationRecordsWhatItHasSent(t *testing.T) {
 		for i, want := range []int64{1, 0} {
 			p, sent := f.sendingProcess()
 			p.serving("a").invokeFor(20 * time.Second)
-			if failed := p.events.of(reconcile.KindNotSent); sent.Load() != want || failed != 1 {
+			if failed := p.events.countOf(reconcile.KindNotSent); sent.Load() != want || failed != 1 {
 				t.Errorf("invocation %d sent %d and reported %d failures, want %d and 1", i, sent.Load(), failed, want)
 			}
 			time.Sleep(time.Minute)
@@ -97,7 +97,7 @@ func TestAShortInvocationRecordsWhatItHasSent(t *testing.T) {
 	})
 }
 
-func TestASilentDestinationDelaysNoLookup(t *testing.T) {
+func TestUnresponsiveDestinationDoesNotDelayLookups(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(t *testing.T, f *fleet) {
 		f.put("a", "stuck", 100, withOlderSilentMessage)
@@ -107,7 +107,7 @@ func TestASilentDestinationDelaysNoLookup(t *testing.T) {
 		time.Sleep(30 * time.Minute)
 		f.put("a", "unknown", 1, awaitingLookup)
 		time.Sleep(2 * time.Minute)
-		if n := p.events.of(reconcile.KindResolved); n != 1 {
+		if n := p.events.countOf(reconcile.KindResolved); n != 1 {
 			t.Errorf("resolved %d outcomes, want 1", n)
 		}
 	})
@@ -129,7 +129,7 @@ func (w faultyWrites) CompareAndSwap(
 	return w.Store.CompareAndSwap(ctx, k, e, next)
 }
 
-func TestMessagesGoOutOnceWhileWritesFail(t *testing.T) {
+func TestMessagesAreSentOnceWhileStoreWritesFail(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		shape func(*store.Record)
@@ -146,7 +146,7 @@ func TestMessagesGoOutOnceWhileWritesFail(t *testing.T) {
 				p.Store = faultyWrites{p.Store, c.fault}
 				p.serving("a").start()
 				time.Sleep(90 * time.Minute)
-				if failed := p.events.of(reconcile.KindNotSent); sent.Load() != 1 || failed < 2 {
+				if failed := p.events.countOf(reconcile.KindNotSent); sent.Load() != 1 || failed < 2 {
 					t.Errorf("sent %d copies in %d attempts, want 1 copy in several attempts", sent.Load(), failed)
 				}
 			})
@@ -154,7 +154,7 @@ func TestMessagesGoOutOnceWhileWritesFail(t *testing.T) {
 	}
 }
 
-func TestSendingResumesOnceTheSetupIsRepaired(t *testing.T) {
+func TestSendingResumesAfterMisconfigurationIsFixed(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(t *testing.T, f *fleet) {
 		f.put("a", "unsent", 1, withUnsentMessage)
@@ -167,13 +167,13 @@ func TestSendingResumesOnceTheSetupIsRepaired(t *testing.T) {
 		})
 		p.serving("a").start()
 		time.Sleep(30 * time.Minute)
-		if n := p.events.of(reconcile.KindSent); n != 1 {
+		if n := p.events.countOf(reconcile.KindSent); n != 1 {
 			t.Errorf("sent %d, want 1", n)
 		}
 	})
 }
 
-func TestProcessWhoseSendsFailMakesWayForAnother(t *testing.T) {
+func TestAnotherProcessTakesOverWhenSendsFail(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(t *testing.T, f *fleet) {
 		f.put("a", "unsent", 1, withUnsentMessage)

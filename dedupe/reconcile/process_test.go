@@ -23,7 +23,7 @@ import (
 )
 
 // The maximum latency is measured from the lease's expiry or the owner's last write, whichever is later.
-func TestTheLookupWaitsForTheMaxLatency(t *testing.T) {
+func TestLookupWaitsForMaxLatency(t *testing.T) {
 	t.Parallel()
 	for name, late := range map[string]time.Duration{"crash": 0, "late write by the owner": 61 * time.Second} {
 		t.Run(name, func(t *testing.T) {
@@ -39,12 +39,12 @@ func TestTheLookupWaitsForTheMaxLatency(t *testing.T) {
 				stop := startReconciler(t, r)
 				want := 120 * time.Second
 				if late == 0 {
-					dies(t, client, 1, begins(t, newBank(), false))
+					runAndCrash(t, client, 1, startStep(t, newBank(), false))
 				} else {
 					dedupetest.RunHandler(t.Context(), claim(t, client, 1).Operation,
 						inStep(func(context.Context, string) (string, error) {
 							time.Sleep(late)
-							return "", errClosed
+							return "", errBankDown
 						}))
 					// The lease was last renewed at 60s, so it expires at 120s, after the owner's last write.
 					want = 180 * time.Second
@@ -64,12 +64,12 @@ func TestTheLookupWaitsForTheMaxLatency(t *testing.T) {
 
 // A key passed to Enqueue is processed as soon as it is due, without waiting for the next poll of the attention list.
 // Enqueuing it repeatedly costs at most one read.
-func TestHint(t *testing.T) {
+func TestEnqueuedKeyIsProcessedWhenDue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		records := &counted{Store: memstore.New()}
+		records := &spyStore{Store: memstore.New()}
 		client, b := newClient(t, records, withoutLookups), newBank()
-		dies(t, client, 1, begins(t, b, true))
+		runAndCrash(t, client, 1, startStep(t, b, true))
 		time.Sleep(70 * time.Second)
 		claim(t, client, 1) // This claim detects that the record was abandoned.
 		r := newTestReconciler(t, client, lookupRecovery(b.lookup),
@@ -97,12 +97,12 @@ func TestHint(t *testing.T) {
 
 // If a lookup returns a result during shutdown, the result is still written. A lookup that returns a cancellation error
 // leaves the outcome unknown.
-func TestEnd(t *testing.T) {
+func TestLookupResultIsWrittenDuringShutdown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, b := newClient(t, memstore.New(), withoutLookups), newBank()
-		dies(t, client, "resolved", begins(t, b, true))
-		dies(t, client, "cancelled", begins(t, b, true))
+		runAndCrash(t, client, "resolved", startStep(t, b, true))
+		runAndCrash(t, client, "cancelled", startStep(t, b, true))
 		lookedUp := make(chan struct{}, 2)
 		by := lookupRecovery(func(ctx context.Context, q reconcile.Query) (string, bool, error) {
 			lookedUp <- struct{}{}
@@ -132,9 +132,9 @@ func TestEnd(t *testing.T) {
 func TestHungLookupsAreBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		client, w := newClient(t, memstore.New(), withoutLookups), &watch{}
+		client, w := newClient(t, memstore.New(), withoutLookups), &eventLog{}
 		for i := range 20 {
-			dies(t, client, i, begins(t, newBank(), false))
+			runAndCrash(t, client, i, startStep(t, newBank(), false))
 		}
 		hang := make(chan struct{})
 		by := lookupRecovery(func(context.Context, reconcile.Query) (string, bool, error) {
@@ -159,7 +159,7 @@ func TestHungLookupsAreBounded(t *testing.T) {
 
 // A record can change after the reconciler has scheduled its next check. If a new attempt leaves the outcome unknown,
 // the lookup must run when it is due, not at the time that was scheduled for the previous attempt.
-func TestAnEarlierPlanDelaysNoLookup(t *testing.T) {
+func TestPreviouslyScheduledCheckDoesNotDelayLookup(t *testing.T) {
 	t.Parallel()
 	for name, earlier := range map[string]func(*testing.T, *dedupe.Client, *testReconciler){
 		// This happens when the scan finds a stalled worker that later releases its claim.
@@ -174,7 +174,7 @@ func TestAnEarlierPlanDelaysNoLookup(t *testing.T) {
 		},
 		"unknown, next lookup in an hour": func(t *testing.T, client *dedupe.Client, _ *testReconciler) {
 			t.Helper()
-			dies(t, client, 1, begins(t, newBank(), false))
+			runAndCrash(t, client, 1, startStep(t, newBank(), false))
 			time.Sleep(6 * time.Hour)
 			rec, err := engine.FromClient(client).Load(t.Context(), keyOf(1))
 			if err == nil {
@@ -194,14 +194,14 @@ func TestAnEarlierPlanDelaysNoLookup(t *testing.T) {
 				r := newTestReconciler(t, client,
 					lookupRecovery(func(ctx context.Context, q reconcile.Query) (string, bool, error) {
 						if !known.Load() {
-							return "", false, errClosed
+							return "", false, errBankDown
 						}
 						return b.lookup(ctx, q)
 					}), settings)
 				defer startReconciler(t, r)()
 				earlier(t, client, r)
 				known.Store(true)
-				dies(t, client, 1, begins(t, b, true))
+				runAndCrash(t, client, 1, startStep(t, b, true))
 				time.Sleep(66 * time.Second)
 				claim(t, client, 1) // The message is redelivered.
 				r.Enqueue(keyOf(1))
@@ -216,19 +216,19 @@ func TestAnEarlierPlanDelaysNoLookup(t *testing.T) {
 
 // Clock skew between the process and the store extends both the maximum latency and the backoff by the size of the
 // skew.
-func TestTheMaxLatencyOnAClockThatIsWrong(t *testing.T) {
+func TestClockSkewExtendsMaxLatencyAndBackoff(t *testing.T) {
 	t.Parallel()
 	for name, ahead := range map[string]time.Duration{"ahead": 10 * time.Minute, "behind": -10 * time.Minute} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				client, start := newClient(t, skewed{memstore.New(), ahead}, withoutLookups), time.Now()
+				client, start := newClient(t, skewedStore{memstore.New(), ahead}, withoutLookups), time.Now()
 				var lookedUp []time.Duration
 				by := lookupRecovery(func(context.Context, reconcile.Query) (string, bool, error) {
 					lookedUp = append(lookedUp, time.Since(start))
-					return "", false, errClosed
+					return "", false, errBankDown
 				})
-				suspects(t, client, 1)
+				makeUnknown(t, client, 1)
 				stop := startReconciler(t, newTestReconciler(t, client, by, with(func(c *config) {
 					c.AttentionPollInterval = time.Second
 				})))
@@ -245,12 +245,12 @@ func TestTheMaxLatencyOnAClockThatIsWrong(t *testing.T) {
 }
 
 // When the clocks differ, the scan uses the engine's clock to decide which records are overdue.
-func TestTheScanOnAClockThatIsWrong(t *testing.T) {
+func TestScanRespectsAttentionAfterDespiteClockSkew(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		store := skewed{memstore.New(), 30 * time.Hour}
-		client, w := newClient(t, store, dedupe.AtLeastOnce()), &watch{}
+		store := skewedStore{memstore.New(), 30 * time.Hour}
+		client, w := newClient(t, store, dedupe.AtLeastOnce()), &eventLog{}
 		dedupetest.RunHandler(t.Context(), claim(t, client, 1).Operation,
 			func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				return dedupe.Result{}, context.DeadlineExceeded
@@ -258,10 +258,10 @@ func TestTheScanOnAClockThatIsWrong(t *testing.T) {
 		stop := startReconciler(t, newTestReconciler(t, client, lookupRecovery(newBank().lookup),
 			with(func(c *config) { c.Observe = w.observe })))
 		time.Sleep(20 * time.Hour)
-		early := w.of(reconcile.KindNeedsAttention)
+		early := w.countOf(reconcile.KindNeedsAttention)
 		time.Sleep(10 * time.Hour)
 		stop()
-		if early != 0 || w.of(reconcile.KindNeedsAttention) != 1 || w.of(reconcile.KindError) != 0 {
+		if early != 0 || w.countOf(reconcile.KindNeedsAttention) != 1 || w.countOf(reconcile.KindError) != 0 {
 			t.Errorf("record listed %d times before AttentionAfter, events: %+v; want it listed once, afterward",
 				early, w.events)
 		}
@@ -270,7 +270,7 @@ func TestTheScanOnAClockThatIsWrong(t *testing.T) {
 
 // A hung lookup ties up only its own goroutine. Other records are still resolved, and the affected record is looked up
 // again only after the hung call returns.
-func TestALookupThatHangsIsNotRepeated(t *testing.T) {
+func TestHungLookupIsNotRepeatedUntilItReturns(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -289,10 +289,10 @@ func TestALookupThatHangsIsNotRepeated(t *testing.T) {
 			c.ScanInterval = reconcile.NeverScan // Days of scans would cost seconds of CPU.
 		}))
 		defer startReconciler(t, r)()
-		suspects(t, client, "hangs")
+		makeUnknown(t, client, "hangs")
 		for i := range 48 {
 			time.Sleep(time.Hour)
-			suspects(t, client, i)
+			makeUnknown(t, client, i)
 			time.Sleep(10 * time.Minute)
 			if got := stateOf(t, client, i); got != store.StateRetryable {
 				t.Fatalf("state is %v after %d hours, want retryable: %+v", got, i, r.Counts())
@@ -318,9 +318,9 @@ func TestCorruptRecordIsReportedOnceAndResolvedAfterItsRepair(t *testing.T) {
 			records := memstore.New()
 			client := newClient(t, records, withoutLookups)
 			if state == store.StateUnknown {
-				suspects(t, client, 1)
+				makeUnknown(t, client, 1)
 			} else {
-				dies(t, client, 1, begins(t, newBank(), false))
+				runAndCrash(t, client, 1, startStep(t, newBank(), false))
 			}
 			setOwner(t, records, "")
 			stop := startReconciler(t, newTestReconciler(t, client, lookupRecovery(newBank().lookup),
@@ -358,7 +358,7 @@ func setOwner(t *testing.T, records *memstore.Store, owner string) {
 }
 
 // Failed sends are retried with backoff. Messages that can never be sent are reported once and left to an operator.
-func TestWhatCannotBeSent(t *testing.T) {
+func TestFailedSendsBackOffAndLostMessagesAreReportedOnce(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -373,7 +373,7 @@ func TestWhatCannotBeSent(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				w, records := &watch{}, memstore.New()
+				w, records := &eventLog{}, memstore.New()
 				client := newClientWith(t, records, dedupe.AtLeastOnce(), dedupe.Config{
 					Sender: outbox.SendFunc(func(context.Context, store.OutboxBatch) error {
 						return c.err
@@ -394,7 +394,7 @@ func TestWhatCannotBeSent(t *testing.T) {
 				r.Enqueue(keyOf(1))
 				time.Sleep(time.Second)
 				stop()
-				if n := w.of(reconcile.KindNotSent); n < c.least || n > c.most {
+				if n := w.countOf(reconcile.KindNotSent); n < c.least || n > c.most {
 					t.Errorf("tried %d times in ten hours, want %d to %d", n, c.least, c.most)
 				}
 				for i := 2; i < len(w.at); i++ {

@@ -25,16 +25,16 @@ import (
 
 // All reconcilers share one backoff schedule for a failed lookup: 30s, 1m, and so on, up to 1h. After MaxLookups
 // attempts, they give up and leave the record to an operator.
-func TestBackOffAndGivingUp(t *testing.T) {
+func TestFailedLookupsBackOffAndStopAtMaxLookups(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		records := memstore.New()
-		client, w := newClient(t, records, withoutLookups), &watch{}
-		dies(t, client, 1, begins(t, newBank(), false))
+		client, w := newClient(t, records, withoutLookups), &eventLog{}
+		runAndCrash(t, client, 1, startStep(t, newBank(), false))
 		var at []time.Time
 		by := lookupRecovery(func(context.Context, reconcile.Query) (string, bool, error) {
 			at = append(at, time.Now())
-			return "", false, errClosed
+			return "", false, errBankDown
 		})
 		cfg := with(func(c *config) { c.MaxLookups, c.AttentionPollInterval, c.Observe = 10, time.Second, w.observe })
 		var stops []func()
@@ -57,7 +57,7 @@ func TestBackOffAndGivingUp(t *testing.T) {
 			t.Errorf("delays between lookups are %v, want %v", gaps, want)
 		}
 		// The reconcilers take turns polling the attention list, so some of them may never see the record.
-		givenUp, stillUnknown := w.of(reconcile.KindGivenUp), w.of(reconcile.KindStillUnknown)
+		givenUp, stillUnknown := w.countOf(reconcile.KindGivenUp), w.countOf(reconcile.KindStillUnknown)
 		if givenUp < 1 || givenUp > len(stops) || stillUnknown != 10 {
 			t.Errorf("got %d KindGivenUp and %d KindStillUnknown events, want 1 to 3 and 10",
 				givenUp, stillUnknown)
@@ -71,13 +71,13 @@ func TestBackOffAndGivingUp(t *testing.T) {
 
 // Reconcilers in three processes share one table. Whether a record is found through the index or by the scan, it is
 // looked up once and resolved once, even though some DynamoDB responses are lost.
-func TestThreeReconcilersOverOneTable(t *testing.T) {
+func TestReconcilersSharingATableResolveEachRecordOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		open, server := newTable(t)
 		client, b := newClient(t, open(), withoutLookups), newBank()
 		for i := range 40 {
-			dies(t, client, i, begins(t, b, i%2 == 0))
+			runAndCrash(t, client, i, startStep(t, b, i%2 == 0))
 		}
 		time.Sleep(2 * time.Minute)
 		for i := range 20 { // A redelivery adds these records to the index. Only the scan can find the rest.
@@ -90,7 +90,7 @@ func TestThreeReconcilersOverOneTable(t *testing.T) {
 			return puts%5 == 0
 		}
 		server.Inject(lost)
-		w := &watch{}
+		w := &eventLog{}
 		var stops []func()
 		for range 3 {
 			r := newTestReconciler(t, newClient(t, open(), withoutLookups),
@@ -110,8 +110,8 @@ func TestThreeReconcilersOverOneTable(t *testing.T) {
 				t.Errorf("operation %d is %v, want %v", i, got, want)
 			}
 		}
-		if b.lookups() != 40 || w.of(reconcile.KindResolved) != 40 {
-			t.Errorf("%d lookups and %d resolved, want 40 of each", b.lookups(), w.of(reconcile.KindResolved))
+		if b.lookups() != 40 || w.countOf(reconcile.KindResolved) != 40 {
+			t.Errorf("%d lookups and %d resolved, want 40 of each", b.lookups(), w.countOf(reconcile.KindResolved))
 		}
 	})
 }

@@ -25,18 +25,18 @@ import (
 
 // An operation that crashed before its side effect runs again, whereas one that crashed after it is completed without a
 // rerun. Each is looked up only once, even with three reconcilers running.
-func TestCrashBeforeAndAfterTheEffect(t *testing.T) {
+func TestCrashBeforeOrAfterTheEffectPaysOnce(t *testing.T) {
 	t.Parallel()
 	for name, by := range map[string]func(*bank) dedupe.Recovery{
 		"looked up": func(b *bank) dedupe.Recovery { return lookupRecovery(b.lookup) },
-		"voided":    func(b *bank) dedupe.Recovery { return void(b.voids) },
+		"voided":    func(b *bank) dedupe.Recovery { return void(b.voidLookup) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				client, b := newClient(t, memstore.New(), withoutLookups), newBank()
-				dies(t, client, "before", begins(t, b, false))
-				dies(t, client, "after", begins(t, b, true))
+				runAndCrash(t, client, "before", startStep(t, b, false))
+				runAndCrash(t, client, "after", startStep(t, b, true))
 				time.Sleep(66 * time.Second)
 				for _, id := range []string{"before", "after"} { // A redelivery detects that they were abandoned.
 					if a := claim(t, client, id); a.Outcome != outcome.Unknown {
@@ -73,7 +73,7 @@ func TestALiveLeaseIsNeverTouched(t *testing.T) {
 		client, b := newClient(t, memstore.New(), withoutLookups), newBank()
 		cfg := settings
 		cfg.AttentionPollInterval, cfg.ScanInterval, cfg.ScanSegments = time.Second, time.Second, 1
-		r := newTestReconciler(t, client, void(b.voids), cfg)
+		r := newTestReconciler(t, client, void(b.voidLookup), cfg)
 		defer startReconciler(t, r)()
 		got := dedupetest.RunHandler(t.Context(), claim(t, client, 1).Operation,
 			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
@@ -89,7 +89,7 @@ func TestALiveLeaseIsNeverTouched(t *testing.T) {
 	})
 }
 
-func TestSettingsThatCannotBeRight(t *testing.T) {
+func TestNewRejectsInvalidSettings(t *testing.T) {
 	t.Parallel()
 	client := newClient(t, memstore.New(), withoutLookups)
 	by := lookupRecovery(newBank().lookup)
@@ -133,12 +133,12 @@ func with(f func(*config)) config {
 // An outage leaves 500 operations with expired leases, 300 of which have already paid. One of the lookups hangs.
 // Reported elsewhere: after an outage, unsafe work was retried until it succeeded.
 // https://techecho.bigdataflowing.com/en/item/6415220
-func TestAfterAnOutage(t *testing.T) {
+func TestOutageBacklogIsResolvedWithoutPayingAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, b := newClient(t, memstore.New(), withoutLookups), newBank()
 		for i := range 500 {
-			dies(t, client, i, begins(t, b, i < 300))
+			runAndCrash(t, client, i, startStep(t, b, i < 300))
 		}
 		hang := make(chan struct{})
 		defer close(hang)
@@ -188,7 +188,7 @@ func TestAfterAnOutage(t *testing.T) {
 }
 
 // The outcome stays unknown if the lookup returns an invalid ID, panics, or returns an error.
-func TestLookupsThatResolveNothing(t *testing.T) {
+func TestFailedLookupLeavesOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		by   dedupe.Recovery
@@ -215,8 +215,8 @@ func TestLookupsThatResolveNothing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				client, w := newClient(t, memstore.New(), withoutLookups), &watch{}
-				dies(t, client, 1, begins(t, newBank(), false))
+				client, w := newClient(t, memstore.New(), withoutLookups), &eventLog{}
+				runAndCrash(t, client, 1, startStep(t, newBank(), false))
 				r := newTestReconciler(t, client, c.by, with(func(cfg *config) { cfg.Observe = w.observe }))
 				time.Sleep(5 * time.Minute)
 				if _, err := r.RunOnce(t.Context()); err != nil {
@@ -235,7 +235,7 @@ func TestLookupsThatResolveNothing(t *testing.T) {
 }
 
 // On shutdown, in-flight lookups have LookupDrainTimeout to finish, and no new ones are started.
-func TestLookupsAreDrained(t *testing.T) {
+func TestShutdownDrainsLookups(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		needs, want time.Duration
@@ -249,7 +249,7 @@ func TestLookupsAreDrained(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				client, b := newClient(t, memstore.New(), withoutLookups), newBank()
 				for _, id := range []int{1, 2, 3} {
-					dies(t, client, id, begins(t, b, true))
+					runAndCrash(t, client, id, startStep(t, b, true))
 				}
 				time.Sleep(5 * time.Minute)
 				lookedUp := make(chan dedupe.Key, 10)
@@ -280,15 +280,15 @@ func TestLookupsAreDrained(t *testing.T) {
 }
 
 // If RunOnce is canceled between two segments, it must return an error because the scan is incomplete.
-func TestARunOnceThatIsStoppedSaysSo(t *testing.T) {
+func TestCanceledRunOnceReturnsAnError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		store := &counted{Store: memstore.New()}
+		store := &spyStore{Store: memstore.New()}
 		client := newClient(t, store, withoutLookups)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		calls := 0
-		store.failing(func(call string) error {
+		store.setFault(func(call string) error {
 			if call == "scan" {
 				if calls++; calls == 2 {
 					cancel()
@@ -306,19 +306,19 @@ func TestARunOnceThatIsStoppedSaysSo(t *testing.T) {
 }
 
 // Records are still resolved if a callback or the store calls runtime.Goexit, as t.FailNow does.
-func TestAGoroutineThatEnds(t *testing.T) {
+func TestReconcilerSurvivesGoexit(t *testing.T) {
 	t.Parallel()
 	for _, where := range []string{"observe", "load", "list"} {
 		t.Run(where, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				records, b := &counted{Store: memstore.New()}, newBank()
+				records, b := &spyStore{Store: memstore.New()}, newBank()
 				client := newClient(t, records, withoutLookups)
-				suspects(t, client, 1)
+				makeUnknown(t, client, 1)
 				time.Sleep(5 * time.Minute)
 				var ended atomic.Bool // set by the first reconciler goroutine to reach a Goexit call
 				silent := true
-				records.failing(func(call string) error {
+				records.setFault(func(call string) error {
 					if call == "load" && where == "load" && ended.CompareAndSwap(false, true) {
 						runtime.Goexit()
 					}
@@ -330,7 +330,7 @@ func TestAGoroutineThatEnds(t *testing.T) {
 				by := lookupRecovery(func(ctx context.Context, q reconcile.Query) (string, bool, error) {
 					if silent && where == "observe" {
 						silent = false
-						return "", false, errClosed
+						return "", false, errBankDown
 					}
 					return b.lookup(ctx, q)
 				})
@@ -353,7 +353,7 @@ func TestAGoroutineThatEnds(t *testing.T) {
 }
 
 // With RedactErrors, the log omits the text of application errors, but each line still identifies its record.
-func TestTheLogQuotesNoPayload(t *testing.T) {
+func TestRedactErrorsKeepsErrorTextOutOfTheLog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var b bytes.Buffer
@@ -365,7 +365,7 @@ func TestTheLogQuotesNoPayload(t *testing.T) {
 				return secret
 			}),
 		})
-		suspects(t, client, 1)
+		makeUnknown(t, client, 1)
 		dedupetest.RunHandler(t.Context(), claim(t, client, 2).Operation,
 			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 				return dedupe.Result{}, outbox.Send(ctx, op, dedupe.OutboxMessage{To: "q", Body: []byte("one")})
@@ -374,7 +374,7 @@ func TestTheLogQuotesNoPayload(t *testing.T) {
 		by := lookupRecovery(func(context.Context, reconcile.Query) (string, bool, error) {
 			return "", false, secret
 		})
-		w := &watch{}
+		w := &eventLog{}
 		r := newTestReconciler(t, client, by,
 			with(func(c *config) { c.MaxLookups, c.Logger, c.Observe = 1, logger, w.observe }))
 		c, err := r.RunOnce(t.Context())
@@ -399,13 +399,13 @@ func TestTheLogQuotesNoPayload(t *testing.T) {
 	})
 }
 
-func TestALookupsErrorIsInTheClientsLog(t *testing.T) {
+func TestLookupErrorIsWrittenToClientLogger(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var b bytes.Buffer
 		cfg := dedupe.Config{Logger: slog.New(slog.NewTextHandler(&b, nil))}
 		client := newClientWith(t, memstore.New(), withoutLookups, cfg)
-		suspects(t, client, 1)
+		makeUnknown(t, client, 1)
 		time.Sleep(5 * time.Minute)
 		by := lookupRecovery(func(context.Context, reconcile.Query) (string, bool, error) {
 			return "", false, errors.New("401 bad token")

@@ -18,10 +18,10 @@ import (
 )
 
 // If the owner records its outcome while a lookup is in progress, the owner wins and the lookup result is discarded.
-func TestResolutionIsDiscardedWhenTheOwnerReports(t *testing.T) {
+func TestLookupResultIsDiscardedIfOwnerCompletesFirst(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		records, w, b := &counted{Store: memstore.New()}, &watch{}, newBank()
+		records, w, b := &spyStore{Store: memstore.New()}, &eventLog{}, newBank()
 		client := newClient(t, records, withoutLookups)
 		lookedUp, reported := make(chan struct{}), make(chan struct{})
 		by := lookupRecovery(func(ctx context.Context, q reconcile.Query) (string, bool, error) {
@@ -33,9 +33,9 @@ func TestResolutionIsDiscardedWhenTheOwnerReports(t *testing.T) {
 		go func() {
 			defer close(reported)
 			dedupetest.RunHandler(t.Context(), op, inStep(func(context.Context, string) (string, error) {
-				records.failing(func(string) error { return errDown }) // Block renewals so that the lease expires.
+				records.setFault(func(string) error { return errDown }) // Block renewals so that the lease expires.
 				<-lookedUp
-				records.failing(func(string) error { return nil })
+				records.setFault(func(string) error { return nil })
 				return "its own", nil
 			}))
 		}()
@@ -48,7 +48,7 @@ func TestResolutionIsDiscardedWhenTheOwnerReports(t *testing.T) {
 		if err != nil || rec.State != store.StateCompleted || string(rec.Result.Body) != `"its own"` {
 			t.Errorf("got %+v, %v; want the record completed by its owner", rec, err)
 		}
-		if w.of(reconcile.KindDiscarded) != 1 || w.of(reconcile.KindResolved) != 0 || b.lookups() != 1 {
+		if w.countOf(reconcile.KindDiscarded) != 1 || w.countOf(reconcile.KindResolved) != 0 || b.lookups() != 1 {
 			t.Errorf("got events %+v, want one discarded result", w.snapshot())
 		}
 	})
@@ -57,12 +57,12 @@ func TestResolutionIsDiscardedWhenTheOwnerReports(t *testing.T) {
 // The reconciler reads a record with no steps, so it intends only to add it to the attention list. Then a delayed write
 // from the owner adds a step. The reconciler must start over before looking that step up, because it has not yet
 // acquired a lease or, with Void, generated new keys.
-func TestStepBetweenReadAndTakeIsAskedAboutOnlyAfterAnotherTake(t *testing.T) {
+func TestLateStepIsLookedUpOnlyUnderAReconcileLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		records, b := &counted{Store: memstore.New()}, newBank()
+		records, b := &spyStore{Store: memstore.New()}, newBank()
 		client := newClient(t, records.Store, withoutLookups)
-		dies(t, client, 1, func(context.Context, *dedupe.Operation) {})
+		runAndCrash(t, client, 1, func(context.Context, *dedupe.Operation) {})
 		time.Sleep(25 * time.Hour)
 		lateStep := sync.OnceFunc(func() {
 			rec := recordOf(t, client, 1)
@@ -73,7 +73,7 @@ func TestStepBetweenReadAndTakeIsAskedAboutOnlyAfterAnotherTake(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		records.failing(func(call string) error {
+		records.setFault(func(call string) error {
 			if call == "swap" && records.loads.Load() > 0 { // Writes before the first load are checkpoints.
 				lateStep()
 			}
@@ -98,11 +98,11 @@ func TestStepBetweenReadAndTakeIsAskedAboutOnlyAfterAnotherTake(t *testing.T) {
 
 // A reconciler crashes during the last allowed lookup, before it can report KindGivenUp. The next reconciler to see the
 // record reports that event once and does not run another lookup.
-func TestALastLookupIsNotLostWithoutAWord(t *testing.T) {
+func TestGivingUpIsReportedAfterCrashDuringLastLookup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		client, b, w := newClient(t, memstore.New(), withoutLookups), newBank(), &watch{}
-		suspects(t, client, 1)
+		client, b, w := newClient(t, memstore.New(), withoutLookups), newBank(), &eventLog{}
+		makeUnknown(t, client, 1)
 		time.Sleep(5 * time.Minute)
 		_, err := engine.BeginReconcile(t.Context(), dedupetest.EngineOf(client), keyOf(1),
 			engine.ReconcileOptions{Lease: 10 * time.Minute, ReconcileGroup: reconcileGroup})
@@ -113,7 +113,7 @@ func TestALastLookupIsNotLostWithoutAWord(t *testing.T) {
 			with(func(c *config) { c.MaxLookups, c.Observe = 1, w.observe }))
 		stop := startReconciler(t, r)
 		time.Sleep(10 * time.Minute)
-		if n := w.of(reconcile.KindGivenUp); n != 0 {
+		if n := w.countOf(reconcile.KindGivenUp); n != 0 {
 			t.Error("reconciler gave up while the last lookup could still return")
 		}
 		for range 100 {
@@ -121,26 +121,26 @@ func TestALastLookupIsNotLostWithoutAWord(t *testing.T) {
 			r.Enqueue(keyOf(1))
 		}
 		stop()
-		if n := w.of(reconcile.KindGivenUp); n != 1 || b.lookups() != 0 {
+		if n := w.countOf(reconcile.KindGivenUp); n != 1 || b.lookups() != 0 {
 			t.Errorf("got %d KindGivenUp events and %d lookups, want 1 and 0", n, b.lookups())
 		}
 	})
 }
 
 // A lookup result is still written if the store is briefly unavailable or the response to the write is lost.
-func TestAResolutionIsNotLost(t *testing.T) {
+func TestLookupResultSurvivesBriefStoreOutage(t *testing.T) {
 	t.Parallel()
 	for _, call := range []string{"swap", "response of swap"} {
 		t.Run(call, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				store, w, b := &counted{Store: memstore.New()}, &watch{}, newBank()
+				store, w, b := &spyStore{Store: memstore.New()}, &eventLog{}, newBank()
 				client := newClient(t, store, withoutLookups)
-				dies(t, client, 1, begins(t, b, true))
+				runAndCrash(t, client, 1, startStep(t, b, true))
 				time.Sleep(5 * time.Minute)
 				by := lookupRecovery(func(ctx context.Context, q reconcile.Query) (string, bool, error) {
 					down := time.Now()
-					store.failing(func(c string) error {
+					store.setFault(func(c string) error {
 						if (c == call || c == "swap" && call != c && time.Since(down) > 0) &&
 							time.Since(down) < 3*time.Second {
 							return errDown
@@ -160,15 +160,15 @@ func TestAResolutionIsNotLost(t *testing.T) {
 }
 
 // If cancellation interrupts the read of a record, the next pass must retry it instead of leaving it to an operator.
-func TestWhatAStopInterruptedIsLookedAtByTheNextPass(t *testing.T) {
+func TestCanceledReadIsRetriedOnNextPass(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		store, b := &counted{Store: memstore.New()}, newBank()
+		store, b := &spyStore{Store: memstore.New()}, newBank()
 		client := newClient(t, store, withoutLookups)
-		suspects(t, client, 1)
+		makeUnknown(t, client, 1)
 		time.Sleep(5 * time.Minute)
 		ctx, cancel := context.WithCancel(t.Context())
-		store.failing(func(call string) error {
+		store.setFault(func(call string) error {
 			if call == "load" {
 				cancel()
 				return context.Canceled
@@ -179,7 +179,7 @@ func TestWhatAStopInterruptedIsLookedAtByTheNextPass(t *testing.T) {
 		if c, _ := r.RunOnce(ctx); c.Retryable != 0 {
 			t.Fatalf("got %+v, want no records resolved", c)
 		}
-		store.failing(func(string) error { return nil })
+		store.setFault(func(string) error { return nil })
 		if c, err := r.RunOnce(t.Context()); err != nil || c.Retryable != 1 {
 			t.Errorf("got %+v, %v; want one retryable record", c, err)
 		}
@@ -188,15 +188,15 @@ func TestWhatAStopInterruptedIsLookedAtByTheNextPass(t *testing.T) {
 
 // Two reconcilers read a record concurrently, and one of them acquires the lease and crashes. The other must run the
 // lookup when that lease expires, not an hour later.
-func TestTheLoserOfATakeLooksAgainSoon(t *testing.T) {
+func TestLoserOfLeaseRaceRetriesWhenLeaseExpires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		records, b := memstore.New(), newBank()
-		client, mine := newClient(t, records, withoutLookups), &counted{Store: records}
-		suspects(t, client, 1)
+		client, mine := newClient(t, records, withoutLookups), &spyStore{Store: records}
+		makeUnknown(t, client, 1)
 		time.Sleep(5 * time.Minute)
 		taken := false
-		mine.failing(func(call string) error {
+		mine.setFault(func(call string) error {
 			if call == "swap" && !taken { // after this reconciler reads the record, before it acquires the lease
 				taken = true
 				_, err := engine.BeginReconcile(t.Context(), dedupetest.EngineOf(client), keyOf(1),
@@ -219,13 +219,13 @@ func TestTheLoserOfATakeLooksAgainSoon(t *testing.T) {
 
 // While too many lookups are hung, the reconciler must not lease records. Each lease counts as an attempt, so it could
 // otherwise give up on a record without ever looking it up.
-func TestNothingIsTakenThatCannotBeAskedAbout(t *testing.T) {
+func TestRecordIsNotLeasedUnlessLookupCanStart(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client := newClient(t, memstore.New(), withoutLookups)
 		for i := range 5 {
-			suspects(t, client, i)
+			makeUnknown(t, client, i)
 		}
 		hang := make(chan struct{})
 		defer close(hang)
@@ -254,7 +254,7 @@ func TestNothingIsTakenThatCannotBeAskedAbout(t *testing.T) {
 }
 
 // A sender that blocks until its context is done must not tie up a worker forever.
-func TestSendingEnds(t *testing.T) {
+func TestBlockedSenderDoesNotBlockLookups(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, b := newClientWith(t, memstore.New(), withoutLookups, dedupe.Config{
@@ -273,7 +273,7 @@ func TestSendingEnds(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		defer startReconciler(t, newTestReconciler(t, client, lookupRecovery(b.lookup), cfg))()
 		time.Sleep(time.Second)
-		suspects(t, client, 2)
+		makeUnknown(t, client, 2)
 		time.Sleep(5 * time.Minute)
 		if got := stateOf(t, client, 2); got != store.StateRetryable {
 			t.Errorf("second record is %v, want retryable despite the blocked sender", got)
@@ -283,12 +283,12 @@ func TestSendingEnds(t *testing.T) {
 
 // One operation's lookup functions would report another operation's steps as "not found", which would cause the side
 // effect to be repeated.
-func TestAskIfDueAsksOnlyAboutADueRecordOfItsOwnOperation(t *testing.T) {
+func TestLookupIfDueSkipsEarlyCallsAndOtherOperations(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		by := reconcile.Lookup(maxLatency, reconcile.Step(step, newBank().lookup))
 		client := newClient(t, memstore.New(), by)
-		suspects(t, client, 1)
+		makeUnknown(t, client, 1)
 		lookups := func(operation string) bool {
 			r, err := reconcile.New(client, operation, by, reconcile.Config{})
 			if err != nil {

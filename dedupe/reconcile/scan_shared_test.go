@@ -48,7 +48,7 @@ type process struct {
 	f           *fleet
 	reconcilers []*reconcile.Reconciler
 	group       *reconcile.Reconciler
-	events      watch
+	events      eventLog
 
 	// Optional settings. Set them before calling serving.
 	reconcileGroup string
@@ -218,7 +218,7 @@ func TestOneScanServesAllOperationsAndProcesses(t *testing.T) {
 	})
 }
 
-func TestProcessesThatDifferScanForThemselves(t *testing.T) {
+func TestDifferentlyConfiguredProcessesScanIndependently(t *testing.T) {
 	t.Parallel()
 	sender := outbox.SendFunc(func(context.Context, store.OutboxBatch) error { return nil })
 	for name, other := range map[string]func(*process) *process{
@@ -249,7 +249,7 @@ func TestProcessesThatDifferScanForThemselves(t *testing.T) {
 	}
 }
 
-func TestScheduledRunsOfTwoGroupsSkipNothingOfEachOther(t *testing.T) {
+func TestRunOnceScansWholeTableForEachReconcileGroup(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(t *testing.T, f *fleet) {
 		for _, shop := range []string{"one", "two"} {
@@ -264,7 +264,7 @@ func TestScheduledRunsOfTwoGroupsSkipNothingOfEachOther(t *testing.T) {
 	})
 }
 
-func TestNextProcessGoesOnWhereAStoppedOneWas(t *testing.T) {
+func TestScanResumesFromCheckpointAfterRestart(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(t *testing.T, f *fleet) {
 		for range 6 {
@@ -283,7 +283,7 @@ func TestNextProcessGoesOnWhereAStoppedOneWas(t *testing.T) {
 	})
 }
 
-func TestAnotherProcessTakesTheScanOver(t *testing.T) {
+func TestAnotherProcessTakesOverTheScan(t *testing.T) {
 	t.Parallel()
 	for name, fault := range map[string]func(p *process, stop func()){
 		"after a crash": func(p *process, stop func()) {
@@ -310,7 +310,7 @@ func TestAnotherProcessTakesTheScanOver(t *testing.T) {
 	}
 }
 
-func TestProcessesThatKeepCrashingGetThroughTheTable(t *testing.T) {
+func TestScanCompletesDespiteRepeatedCrashes(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	inFleet(t, func(_ *testing.T, f *fleet) {
@@ -339,7 +339,7 @@ func TestProcessThatCannotUseTheCheckpointScansAlone(t *testing.T) {
 			p.start()
 			time.Sleep(61 * time.Minute)
 			f.wantResolved(keys)
-			if p.events.of(reconcile.KindError) == 0 {
+			if p.events.countOf(reconcile.KindError) == 0 {
 				t.Error("the checkpoint failure was not reported")
 			}
 		})
@@ -368,7 +368,7 @@ func TestEveryProcessKnowsTheResultOfTheLastScan(t *testing.T) {
 	})
 }
 
-func TestSlowProviderHoldsUpNoOtherOperation(t *testing.T) {
+func TestSlowProviderDoesNotDelayOtherOperations(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(_ *testing.T, f *fleet) {
 		f.abandon(reconcileGroup, "slow", 2000)
@@ -385,7 +385,7 @@ func TestSlowProviderHoldsUpNoOtherOperation(t *testing.T) {
 	})
 }
 
-func TestListsShowNoCheckpoint(t *testing.T) {
+func TestListOmitsCheckpoints(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(t *testing.T, f *fleet) {
 		f.process().serving("a").start()
@@ -398,7 +398,7 @@ func TestListsShowNoCheckpoint(t *testing.T) {
 	})
 }
 
-func TestJoinRejectsReconcilersThatOneScanCannotServe(t *testing.T) {
+func TestJoinRejectsIncompatibleReconcilers(t *testing.T) {
 	t.Parallel()
 	table := memstore.New()
 	reconciler := func(table store.Store, operation string, rate int) *reconcile.Reconciler {

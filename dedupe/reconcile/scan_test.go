@@ -19,7 +19,7 @@ import (
 )
 
 // The messages for these records are lost, so there is no redelivery and only the scan can find them.
-func TestWhatNoListHolds(t *testing.T) {
+func TestScanFindsAbandonedRecords(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -30,22 +30,22 @@ func TestWhatNoListHolds(t *testing.T) {
 	}{
 		"in progress, at most once": {dedupe.AtMostOnce(), func(t *testing.T, client *dedupe.Client, b *bank) {
 			t.Helper()
-			dies(t, client, 1, begins(t, b, true))
+			runAndCrash(t, client, 1, startStep(t, b, true))
 		}, store.StateUnknown, true},
 		"in progress, started": {withoutLookups, func(t *testing.T, client *dedupe.Client, b *bank) {
 			t.Helper()
-			dies(t, client, 1, begins(t, b, true))
+			runAndCrash(t, client, 1, startStep(t, b, true))
 		}, store.StateCompleted, false},
 		"in progress, nothing started": {withoutLookups, func(t *testing.T, client *dedupe.Client, _ *bank) {
 			t.Helper()
 			// The first claim of a Call also starts its step, so only a later attempt can crash with no step started.
 			dedupetest.RunHandler(t.Context(), claim(t, client, 1).Operation,
 				dedupetest.HandlerReturning(errors.New("boom")))
-			dies(t, client, 1, func(context.Context, *dedupe.Operation) {})
+			runAndCrash(t, client, 1, func(context.Context, *dedupe.Operation) {})
 		}, store.StateRetryable, true},
 		"in progress, rerun": {dedupe.AtLeastOnce(), func(t *testing.T, client *dedupe.Client, _ *bank) {
 			t.Helper()
-			dies(t, client, 1, func(context.Context, *dedupe.Operation) {})
+			runAndCrash(t, client, 1, func(context.Context, *dedupe.Operation) {})
 		}, store.StateRetryable, true},
 		"retryable": {dedupe.AtLeastOnce(), func(t *testing.T, client *dedupe.Client, _ *bank) {
 			t.Helper()
@@ -58,13 +58,13 @@ func TestWhatNoListHolds(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				client, b, w := newClient(t, memstore.New(), c.recovery), newBank(), &watch{}
+				client, b, w := newClient(t, memstore.New(), c.recovery), newBank(), &eventLog{}
 				c.leave(t, client, b)
 				defer startReconciler(t, newTestReconciler(t, client, lookupRecovery(b.lookup),
 					with(func(c *config) { c.Observe = w.observe })))()
 				time.Sleep(20 * time.Hour)
 				if c.troubled && stateOf(t, client, 1) == store.StateRetryable &&
-					w.of(reconcile.KindNeedsAttention) != 0 {
+					w.countOf(reconcile.KindNeedsAttention) != 0 {
 					t.Errorf("record was listed before AttentionAfter had passed")
 				}
 				time.Sleep(10 * time.Hour)
@@ -73,10 +73,10 @@ func TestWhatNoListHolds(t *testing.T) {
 					t.Errorf("got state %v, attention reasons %v, error %v; want %v, needs attention: %t",
 						rec.State, rec.Attention.Reasons, err, c.want, c.troubled)
 				}
-				if want := map[bool]int{true: 1}[c.troubled]; w.of(reconcile.KindNeedsAttention) != want {
-					t.Errorf("listed %d times, want %d", w.of(reconcile.KindNeedsAttention), want)
+				if want := map[bool]int{true: 1}[c.troubled]; w.countOf(reconcile.KindNeedsAttention) != want {
+					t.Errorf("listed %d times, want %d", w.countOf(reconcile.KindNeedsAttention), want)
 				}
-				if n := w.of(reconcile.KindError); n != 0 {
+				if n := w.countOf(reconcile.KindError); n != 0 {
 					t.Errorf("%d errors: %+v", n, w.snapshot())
 				}
 			})
@@ -102,7 +102,7 @@ func TestUnsentMessagesAreSent(t *testing.T) {
 			return nil
 		}
 		client, w := newClientWith(t, memstore.New(), dedupe.AtLeastOnce(),
-			dedupe.Config{Sender: outbox.SendFunc(send)}), &watch{}
+			dedupe.Config{Sender: outbox.SendFunc(send)}), &eventLog{}
 		dedupetest.RunHandler(t.Context(), claim(t, client, 1).Operation,
 			func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 				return dedupe.Result{}, errors.Join(outbox.Send(ctx, op,
@@ -113,16 +113,16 @@ func TestUnsentMessagesAreSent(t *testing.T) {
 			c.ScanInterval, c.ScanSegments, c.Observe = 10*time.Second, 1, w.observe
 		})))()
 		time.Sleep(time.Minute)
-		if w.of(reconcile.KindNotSent) != 0 {
+		if w.countOf(reconcile.KindNotSent) != 0 {
 			t.Errorf("reconciler tried to send the messages while their worker could still be sending them")
 		}
 		time.Sleep(time.Minute)
-		if w.of(reconcile.KindNotSent) == 0 {
+		if w.countOf(reconcile.KindNotSent) == 0 {
 			t.Error("the failed send was not reported")
 		}
 		down.Store(0)
 		time.Sleep(time.Hour)
-		one, two, told := sent["one"].Load(), sent["two"].Load(), w.of(reconcile.KindSent)
+		one, two, told := sent["one"].Load(), sent["two"].Load(), w.countOf(reconcile.KindSent)
 		if one != 1 || two != 1 || told != 1 {
 			t.Errorf("messages were sent %d and %d times and reported %d times, want once each", one, two, told)
 		}
@@ -131,7 +131,7 @@ func TestUnsentMessagesAreSent(t *testing.T) {
 
 // A redelivery can complete an operation just before the reconciler checks it. The reconciler must leave the outbox
 // messages to that worker until its lease expires.
-func TestALookLeavesMessagesToTheRunThatMadeThem(t *testing.T) {
+func TestOutboxIsNotResentUntilWorkerLeaseExpires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var sent atomic.Int64
@@ -157,22 +157,22 @@ func TestALookLeavesMessagesToTheRunThatMadeThem(t *testing.T) {
 }
 
 // If a store call fails or panics, the reconciler keeps running and retries it.
-func TestStoreOutage(t *testing.T) {
+func TestReconcilerRecoversFromStoreOutage(t *testing.T) {
 	t.Parallel()
 	for _, call := range []string{"load", "swap", "troubled", "panic in load", "panic in troubled"} {
 		t.Run(call, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				store, w, b := &counted{Store: memstore.New()}, &watch{}, newBank()
+				store, w, b := &spyStore{Store: memstore.New()}, &eventLog{}, newBank()
 				client := newClient(t, store, withoutLookups)
 				for i := range 10 {
-					dies(t, client, i, begins(t, b, i < 5))
+					runAndCrash(t, client, i, startStep(t, b, i < 5))
 				}
 				time.Sleep(5 * time.Minute)
 				for i := range 10 {
 					claim(t, client, i)
 				}
-				store.failing(func(c string) error {
+				store.setFault(func(c string) error {
 					if call == "panic in "+c {
 						panic("a fault of the store")
 					}
@@ -184,13 +184,13 @@ func TestStoreOutage(t *testing.T) {
 				defer startReconciler(t, newTestReconciler(t, client, lookupRecovery(b.lookup),
 					with(func(c *config) { c.Observe = w.observe })))()
 				time.Sleep(10 * time.Minute)
-				if w.of(reconcile.KindError) == 0 || w.of(reconcile.KindResolved) != 0 {
+				if w.countOf(reconcile.KindError) == 0 || w.countOf(reconcile.KindResolved) != 0 {
 					t.Errorf("reported %d errors and %d resolutions, want errors only",
-						w.of(reconcile.KindError), w.of(reconcile.KindResolved))
+						w.countOf(reconcile.KindError), w.countOf(reconcile.KindResolved))
 				}
-				store.failing(func(string) error { return nil })
+				store.setFault(func(string) error { return nil })
 				time.Sleep(10 * time.Minute)
-				if n := w.of(reconcile.KindResolved); n != 10 || b.lookups() != 10 {
+				if n := w.countOf(reconcile.KindResolved); n != 10 || b.lookups() != 10 {
 					t.Errorf("%d resolved with %d lookups, want 10 and 10", n, b.lookups())
 				}
 			})
@@ -199,11 +199,11 @@ func TestStoreOutage(t *testing.T) {
 }
 
 // If the store does not support listing, the reconciler reports an error, but Enqueue still works.
-func TestStoreThatListsNothing(t *testing.T) {
+func TestEnqueueWorksIfStoreCannotList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		client, b, w := newClient(t, bare{memstore.New()}, withoutLookups), newBank(), &watch{}
-		dies(t, client, 1, begins(t, b, true))
+		client, b, w := newClient(t, unlistableStore{memstore.New()}, withoutLookups), newBank(), &eventLog{}
+		runAndCrash(t, client, 1, startStep(t, b, true))
 		time.Sleep(5 * time.Minute)
 		r := newTestReconciler(t, client, lookupRecovery(b.lookup), with(func(c *config) { c.Observe = w.observe }))
 		if _, err := r.RunOnce(t.Context()); !errors.Is(err, dedupe.ErrMisconfigured) {
@@ -212,7 +212,7 @@ func TestStoreThatListsNothing(t *testing.T) {
 		defer startReconciler(t, r)()
 		r.Enqueue(keyOf(1))
 		time.Sleep(time.Second)
-		if got := stateOf(t, client, 1); got != store.StateCompleted || w.of(reconcile.KindError) == 0 {
+		if got := stateOf(t, client, 1); got != store.StateCompleted || w.countOf(reconcile.KindError) == 0 {
 			t.Errorf("got state %v and events %+v, want completed and a listing error", got, w.snapshot())
 		}
 	})
@@ -220,13 +220,13 @@ func TestStoreThatListsNothing(t *testing.T) {
 
 // A series of short-lived processes eventually finds every record, even though each scans only a small part of the
 // table.
-func TestTheScanOfShortLives(t *testing.T) {
+func TestShortLivedProcessesCompleteTheScan(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, b := newClient(t, memstore.New(), withoutLookups), newBank()
 		for i := range 600 {
-			dies(t, client, i, begins(t, b, true))
+			runAndCrash(t, client, i, startStep(t, b, true))
 		}
 		time.Sleep(5 * time.Minute)
 		for range 1000 {
@@ -244,17 +244,17 @@ func TestTheScanOfShortLives(t *testing.T) {
 
 // After an error, the scan resumes where it left off. Otherwise, intermittent store failures would keep it from ever
 // reaching the end of a segment.
-func TestTheScanGoesOnAfterAnError(t *testing.T) {
+func TestScanResumesAfterAnError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		store, b := &counted{Store: memstore.New()}, newBank()
+		store, b := &spyStore{Store: memstore.New()}, newBank()
 		client := newClient(t, store, withoutLookups)
 		for i := range 200 {
-			dies(t, client, i, begins(t, b, true))
+			runAndCrash(t, client, i, startStep(t, b, true))
 		}
 		time.Sleep(5 * time.Minute)
 		calls := 0
-		store.failing(func(call string) error {
+		store.setFault(func(call string) error {
 			if call == "scan" {
 				if calls++; calls%3 == 0 {
 					return errDown
@@ -274,17 +274,17 @@ func TestTheScanGoesOnAfterAnError(t *testing.T) {
 }
 
 // A segment that always fails does not prevent the other segments from being scanned.
-func TestTheScanPassesOverWhatItCannotRead(t *testing.T) {
+func TestScanSkipsUnreadableSegment(t *testing.T) {
 	t.Parallel()
 	for _, once := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			store, b := &faultySegment{Store: memstore.New(), segment: 2}, newBank()
 			client := newClient(t, store, withoutLookups)
 			for i := range 100 {
-				dies(t, client, i, begins(t, b, true))
+				runAndCrash(t, client, i, startStep(t, b, true))
 			}
 			time.Sleep(5 * time.Minute)
-			w := &watch{}
+			w := &eventLog{}
 			r := newTestReconciler(t, client, lookupRecovery(b.lookup), with(func(c *config) {
 				c.ScanSegments = 4
 				c.Observe = w.observe
@@ -301,7 +301,7 @@ func TestTheScanPassesOverWhatItCannotRead(t *testing.T) {
 			if n := b.lookups(); n < 60 || n >= 100 {
 				t.Errorf("once=%t: found %d of 100 records, want those in the three readable segments", once, n)
 			}
-			if w.of(reconcile.KindScanLate) == 0 {
+			if w.countOf(reconcile.KindScanLate) == 0 {
 				t.Errorf("once=%t: no KindScanLate event was reported for the skipped segment", once)
 			}
 		})

@@ -22,7 +22,7 @@ import (
 
 // A largeTable simulates a table of completed records, 424 bytes each. A page holds up to 1 MB and takes 100ms to read.
 type largeTable struct {
-	*counted
+	*spyStore
 
 	size       store.TableSize
 	down       atomic.Bool  // makes every scan request fail
@@ -36,8 +36,8 @@ type largeTable struct {
 
 func newLargeTable(records int64, onDemand bool) *largeTable {
 	return &largeTable{
-		counted: &counted{Store: memstore.New()},
-		size:    store.TableSize{Records: records, Bytes: records * 424, OnDemand: onDemand},
+		spyStore: &spyStore{Store: memstore.New()},
+		size:     store.TableSize{Records: records, Bytes: records * 424, OnDemand: onDemand},
 	}
 }
 
@@ -132,7 +132,7 @@ func inEachDeployment(t *testing.T, test func(*testing.T, deployment)) {
 	}
 }
 
-func TestScanEndsOnTimeAndNeverDelaysTheList(t *testing.T) {
+func TestScanFinishesOnTimeWithoutDelayingAttentionPolls(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		records             int64
@@ -208,7 +208,7 @@ func TestScanStaysWithinItsLimits(t *testing.T) {
 				table.size.ReadCapacity = c.capacity
 				table.sizeErrors.Store(c.sizeErrors)
 				if c.noCheckpoint {
-					table.failing(func(string) error { return errDown })
+					table.setFault(func(string) error { return errDown })
 				}
 				stop := startReconciler(t, table.reconciler(t, c.cfg))
 				for table.total() == 0 {
@@ -228,7 +228,7 @@ func TestScanStaysWithinItsLimits(t *testing.T) {
 	}
 }
 
-func TestFirstScanEndsOnTimeWithoutTheTablesSize(t *testing.T) {
+func TestFirstScanFinishesOnTimeWhenTableSizeIsUnknown(t *testing.T) {
 	t.Parallel()
 	inEachDeployment(t, func(t *testing.T, deploy deployment) {
 		table, began := newLargeTable(15e6, false), time.Now()
@@ -244,12 +244,12 @@ func TestFirstScanEndsOnTimeWithoutTheTablesSize(t *testing.T) {
 func TestLateScanIsReportedHourlyAfterADay(t *testing.T) {
 	t.Parallel()
 	inEachDeployment(t, func(t *testing.T, deploy deployment) {
-		w, began := &watch{}, time.Now()
+		w, began := &eventLog{}, time.Now()
 		tick := deploy(t, newLargeTable(1e6, true), reconcile.Config{ScanRate: 1, Observe: w.observe})
 		for time.Since(began) < 26*time.Hour+30*time.Minute {
 			tick()
 		}
-		if got := w.snapshot(); len(got) != 3 || w.of(reconcile.KindScanLate) != 3 || got[0].Took < 24*time.Hour {
+		if got := w.snapshot(); len(got) != 3 || w.countOf(reconcile.KindScanLate) != 3 || got[0].Took < 24*time.Hour {
 			t.Errorf("got %+v, want a report after 24, 25 and 26 hours", got)
 		}
 	})

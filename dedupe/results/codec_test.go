@@ -33,8 +33,8 @@ func TestForgedMessagesAreNotSent(t *testing.T) {
 		"attribute":     func(m []dedupe.OutboxMessage) { m[1].Attributes["Kind"] = "payout" },
 		"age":           func(m []dedupe.OutboxMessage) { m[1].CreatedAt = m[1].CreatedAt.Add(time.Hour) },
 	} {
-		office, client := sealing(t)
-		rec := completing(t, client, dedupe.Result{}, sendingTo(t, "mails", "accounting"))
+		office, client := newEncryptingClient(t)
+		rec := complete(t, client, dedupe.Result{}, sendingTo(t, "mails", "accounting"))
 		forge(rec.Result.OutboxMessages)
 		if _, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), rec, true); err == nil ||
 			len(office.Sent) > 0 {
@@ -55,8 +55,8 @@ func TestForgedResultsAreNotReplayed(t *testing.T) {
 		"header":           func(r *store.Record) { r.Result.Headers = location },
 		"header alone":     func(r *store.Record) { r.Result = &dedupe.Result{Headers: location} },
 	} {
-		_, client := sealing(t)
-		rec := completing(t, client, dedupe.Result{Body: []byte("IBAN")}, sendingTo(t, "mails"))
+		_, client := newEncryptingClient(t)
+		rec := complete(t, client, dedupe.Result{Body: []byte("IBAN")}, sendingTo(t, "mails"))
 		forge(&rec)
 		if res, err := engine.FromClient(client).ReplayResult(t.Context(), rec); err == nil {
 			t.Errorf("%s: got %+v, want an error", name, res)
@@ -67,8 +67,8 @@ func TestForgedResultsAreNotReplayed(t *testing.T) {
 // Kafka distinguishes a nil body (a tombstone) from an empty one.
 func TestNilBodiesSurviveSealing(t *testing.T) {
 	t.Parallel()
-	office, client := sealing(t)
-	rec := completing(t, client, dedupe.Result{Headers: map[string]string{"Location": "/1"}},
+	office, client := newEncryptingClient(t)
+	rec := complete(t, client, dedupe.Result{Headers: map[string]string{"Location": "/1"}},
 		func(op *dedupe.Operation) {
 			if err := outbox.Send(t.Context(), op, dedupe.OutboxMessage{To: "mails"}); err != nil {
 				t.Error(err)
@@ -86,7 +86,7 @@ func TestNilBodiesSurviveSealing(t *testing.T) {
 func TestOlderRecordsNeedAcceptUnsealed(t *testing.T) {
 	t.Parallel()
 	reg, cfg := newMapStore(), dedupe.Config{Results: newResultStorage(t, results.Config{})}
-	rec := completing(t, newClient(t, reg, dedupe.AtLeastOnce(), cfg), dedupe.Result{Body: make([]byte, 5000)})
+	rec := complete(t, newClient(t, reg, dedupe.AtLeastOnce(), cfg), dedupe.Result{Body: make([]byte, 5000)})
 	cfg.Results = newResultStorage(t, results.Config{Codec: xor{}})
 	other := newClient(t, reg, dedupe.AtLeastOnce(), cfg)
 	if _, err := engine.FromClient(other).ReplayResult(t.Context(), rec); !errors.Is(err, dedupe.ErrMisconfigured) {
@@ -98,7 +98,7 @@ func TestOlderRecordsNeedAcceptUnsealed(t *testing.T) {
 	}
 }
 
-func TestClientWithoutResultStorageHandsOutNothingEncoded(t *testing.T) {
+func TestClientWithoutResultStorageRejectsEncodedBodies(t *testing.T) {
 	t.Parallel()
 	for name, settings := range map[string]results.Config{"compressed": {}, "sealed": {Codec: xor{}}} {
 		office, reg, body := &fakeSender{}, newMapStore(), make([]byte, 5000)
@@ -106,7 +106,7 @@ func TestClientWithoutResultStorageHandsOutNothingEncoded(t *testing.T) {
 		bare := newClient(t, reg, dedupe.AtLeastOnce(), cfg)
 		cfg.Results = newResultStorage(t, settings)
 		writer := newClient(t, reg, dedupe.AtLeastOnce(), cfg)
-		rec := completing(t, writer, dedupe.Result{Body: body}, func(op *dedupe.Operation) {
+		rec := complete(t, writer, dedupe.Result{Body: body}, func(op *dedupe.Operation) {
 			if err := outbox.Send(t.Context(), op, dedupe.OutboxMessage{To: "mails", Body: body}); err != nil {
 				t.Error(err)
 			}
@@ -125,12 +125,12 @@ func TestClientWithoutResultStorageHandsOutNothingEncoded(t *testing.T) {
 }
 
 // The ResultStorage in this test embeds a nil interface, so EncodeResult panics.
-func TestFaultyResultStorageStoresNothingInClear(t *testing.T) {
+func TestFaultyResultStorageDoesNotStorePlaintext(t *testing.T) {
 	t.Parallel()
 	cfg := (&fakeSender{}).DedupeConfig()
 	cfg.Results = engine.WrapOpaque[dedupe.ResultStorage, engine.ResultStorage](struct{ engine.ResultStorage }{})
 	client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), cfg)
-	rec := completing(t, client, dedupe.Result{Body: []byte("secret")}, func(*dedupe.Operation) {})
+	rec := complete(t, client, dedupe.Result{Body: []byte("secret")}, func(*dedupe.Operation) {})
 	if rec.Result.Omitted != store.OmittedStorageFailed || rec.Result.Body != nil {
 		t.Errorf("got %+v, want the body omitted", rec.Result)
 	}
@@ -147,62 +147,62 @@ func mustCodec(t *testing.T, seal string, keys map[string][]byte) *aesCodec {
 	return c
 }
 
-var place = dedupe.Key{Tenant: "acme", Operation: "refund", ID: "1"}
+var recordKey = dedupe.Key{Tenant: "acme", Operation: "refund", ID: "1"}
 
-func TestWhatWasSealedOpensForItsOwnKeyAlone(t *testing.T) {
+func TestSealedDataOpensOnlyWithMatchingRecordAndKey(t *testing.T) {
 	t.Parallel()
 	a, b := newKey(), newKey()
 	c := mustCodec(t, "b", map[string][]byte{"a": a, "b": b})
 	for _, plain := range []string{"", "x", strings.Repeat("long ", 1000)} {
-		sealed, err := c.Seal(t.Context(), place, []byte(plain), []byte(place.ID))
+		sealed, err := c.Seal(t.Context(), recordKey, []byte(plain), []byte(recordKey.ID))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := c.Open(t.Context(), place, sealed, []byte(place.ID)); err != nil || string(got) != plain {
+		if got, err := c.Open(t.Context(), recordKey, sealed, []byte(recordKey.ID)); err != nil || string(got) != plain {
 			t.Errorf("got %q, %v, want %q", got, err, plain)
 		}
-		again, err := c.Seal(t.Context(), place, []byte(plain), []byte(place.ID))
+		again, err := c.Seal(t.Context(), recordKey, []byte(plain), []byte(recordKey.ID))
 		if err != nil || bytes.Equal(sealed, again) {
 			t.Errorf("second Seal failed (%v) or returned the same ciphertext, want a fresh nonce each time", err)
 		}
-		other := place
+		other := recordKey
 		other.ID = "2"
 		if _, err := c.Open(t.Context(), other, sealed, []byte(other.ID)); err == nil {
 			t.Errorf("Open accepted ciphertext that was sealed for a different record")
 		}
 		codec := mustCodec(t, "a", map[string][]byte{"a": a, "b": b})
-		got, err := codec.Open(t.Context(), place, sealed, []byte(place.ID))
+		got, err := codec.Open(t.Context(), recordKey, sealed, []byte(recordKey.ID))
 		if err != nil || string(got) != plain {
 			t.Errorf("after rotation: got %q, %v, want %q", got, err, plain)
 		}
-		_, err = mustCodec(t, "a", map[string][]byte{"a": a}).Open(t.Context(), place, sealed, []byte(place.ID))
+		_, err = mustCodec(t, "a", map[string][]byte{"a": a}).Open(t.Context(), recordKey, sealed, []byte(recordKey.ID))
 		if err == nil || !strings.Contains(err.Error(), `"b"`) {
 			t.Errorf("without the key: got %v, want an error that includes the key ID", err)
 		}
 	}
 }
 
-func TestWhatWasChangedDoesNotOpen(t *testing.T) {
+func TestOpenRejectsTamperedCiphertext(t *testing.T) {
 	t.Parallel()
 	same := newKey()
 	c := mustCodec(t, "a", map[string][]byte{"a": same, "b": same}) // Only the authenticated key ID differs.
-	sealed, err := c.Seal(t.Context(), place, []byte("plain"), []byte(place.ID))
+	sealed, err := c.Seal(t.Context(), recordKey, []byte("plain"), []byte(recordKey.ID))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i := range sealed {
 		changed := bytes.Clone(sealed)
 		changed[i] ^= 3 // In the key ID, this turns "a" into "b".
-		if _, err := c.Open(t.Context(), place, changed, []byte(place.ID)); err == nil {
+		if _, err := c.Open(t.Context(), recordKey, changed, []byte(recordKey.ID)); err == nil {
 			t.Errorf("Open succeeded after byte %d was modified", i)
 		}
-		if _, err := c.Open(t.Context(), place, sealed[:i], []byte(place.ID)); err == nil {
+		if _, err := c.Open(t.Context(), recordKey, sealed[:i], []byte(recordKey.ID)); err == nil {
 			t.Errorf("Open accepted ciphertext truncated to %d bytes", i)
 		}
 	}
 }
 
-func TestKeysThatCannotBeUsedAreNamed(t *testing.T) {
+func TestNewCodecReportsAllInvalidKeys(t *testing.T) {
 	t.Parallel()
 	_, err := newCodec("none", map[string][]byte{"short": make([]byte, 16)})
 	if err == nil || !strings.Contains(err.Error(), "short") || !strings.Contains(err.Error(), "none") {

@@ -18,33 +18,33 @@ type (
 )
 
 var (
-	byMode           = dedupetest.RecoveryByMode
-	claim            = dedupetest.ClaimDefaultKey
-	completing       = dedupetest.CompleteDefaultKey
-	errStore         = dedupetest.ErrStore
-	inHandler        = dedupetest.ClaimAndRunHandler
-	incompressible   = dedupetest.IncompressibleText
-	newResultStorage = dedupetest.NewResultStorage
-	key              = dedupetest.Key
-	newBlobs         = dedupetest.NewMemoryBlobStore
-	newClient        = dedupetest.NewClient
-	newMapStore      = dedupetest.NewMapStore
-	random           = dedupetest.RandomBytes
-	replayedResult   = dedupetest.ReplayedResult
-	sealing          = dedupetest.NewEncryptingClient
-	sendingTo        = dedupetest.OutboxSendingHandler
-	wantOutcome      = dedupetest.WantClaimOutcome
+	byMode              = dedupetest.RecoveryByMode
+	claim               = dedupetest.ClaimDefaultKey
+	complete            = dedupetest.CompleteDefaultKey
+	errStore            = dedupetest.ErrStore
+	inHandler           = dedupetest.ClaimAndRunHandler
+	incompressible      = dedupetest.IncompressibleText
+	newResultStorage    = dedupetest.NewResultStorage
+	key                 = dedupetest.Key
+	newBlobs            = dedupetest.NewMemoryBlobStore
+	newClient           = dedupetest.NewClient
+	newMapStore         = dedupetest.NewMapStore
+	random              = dedupetest.RandomBytes
+	replayedResult      = dedupetest.ReplayedResult
+	newEncryptingClient = dedupetest.NewEncryptingClient
+	sendingTo           = dedupetest.OutboxSendingHandler
+	wantOutcome         = dedupetest.WantClaimOutcome
 )
 
 const bodyA = dedupetest.Body
 
-type named string
+type namedCodec string
 
-func (n named) Name() string { return string(n) }
+func (n namedCodec) Name() string { return string(n) }
 
-func (named) Seal(_ context.Context, _ dedupe.Key, b, _ []byte) ([]byte, error) { return b, nil }
+func (namedCodec) Seal(_ context.Context, _ dedupe.Key, b, _ []byte) ([]byte, error) { return b, nil }
 
-func (named) Open(_ context.Context, _ dedupe.Key, b, _ []byte) ([]byte, error) { return b, nil }
+func (namedCodec) Open(_ context.Context, _ dedupe.Key, b, _ []byte) ([]byte, error) { return b, nil }
 
 func validFor(d time.Duration) func(*dedupe.Operation) {
 	return func(op *dedupe.Operation) { results.ValidUntil(op, time.Now().Add(d)) }
@@ -54,19 +54,21 @@ func replay(r store.ReplayMode) func(*dedupe.Operation) {
 	return func(op *dedupe.Operation) { results.Replay(op, r) }
 }
 
-// shelfFunc is a fake blob store and codec whose Put and Seal methods call the function.
-type shelfFunc func(ctx context.Context) error
+// storageFunc is a fake blob store and codec whose Put and Seal methods call the function.
+type storageFunc func(ctx context.Context) error
 
-func (shelfFunc) CheckAtStartup(context.Context) error { return nil }
+func (storageFunc) CheckAtStartup(context.Context) error { return nil }
 
-func (f shelfFunc) Put(ctx context.Context, _ string, _ []byte, _ time.Time) error { return f(ctx) }
+func (f storageFunc) Put(ctx context.Context, _ string, _ []byte, _ time.Time) error { return f(ctx) }
 
-func (f shelfFunc) Get(context.Context, string) ([]byte, error) { return nil, results.ErrNoBlob }
+func (f storageFunc) Get(context.Context, string) ([]byte, error) { return nil, results.ErrNoBlob }
 
-func (f shelfFunc) Name() string { return "odd" }
+func (f storageFunc) Name() string { return "odd" }
 
-func (f shelfFunc) Seal(ctx context.Context, _ dedupe.Key, b, _ []byte) ([]byte, error) {
+func (f storageFunc) Seal(ctx context.Context, _ dedupe.Key, b, _ []byte) ([]byte, error) {
 	return b, f(ctx)
 }
 
-func (f shelfFunc) Open(_ context.Context, _ dedupe.Key, b, _ []byte) ([]byte, error) { return b, nil }
+func (f storageFunc) Open(_ context.Context, _ dedupe.Key, b, _ []byte) ([]byte, error) {
+	return b, nil
+}

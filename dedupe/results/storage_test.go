@@ -24,7 +24,7 @@ import (
 
 // A duplicate receives exactly the body that the handler returned, even if it was compressed, encrypted, or stored as a
 // blob.
-func TestResultsComeBackAsTheyWere(t *testing.T) {
+func TestResultsRoundTrip(t *testing.T) {
 	t.Parallel()
 	zeros := make([]byte, 5000)
 	for name, body := range map[string][]byte{
@@ -43,7 +43,7 @@ func TestResultsComeBackAsTheyWere(t *testing.T) {
 					cfg.Results = newResultStorage(t, results.Config{Blobs: b, Codec: xor{}})
 				}
 				client := newClient(t, reg, dedupe.AtLeastOnce(), cfg)
-				rec := completing(t, client, dedupe.Result{
+				rec := complete(t, client, dedupe.Result{
 					Status: 201, ContentType: "text/plain", Headers: map[string]string{"Location": "/1"}, Body: body,
 				})
 				got := replayedResult(t, client, rec)
@@ -72,7 +72,7 @@ func TestResultsComeBackAsTheyWere(t *testing.T) {
 
 // An operation completes even if its result cannot be stored. The record omits the body and gives the reason, rather
 // than holding an oversized or unencrypted body.
-func TestWhatCannotBeKeptIsLeftOut(t *testing.T) {
+func TestBodyIsOmittedIfItCannotBeStored(t *testing.T) {
 	t.Parallel()
 	broken := errors.New("out of order")
 	big := []byte(incompressible(5000))
@@ -107,7 +107,7 @@ func TestWhatCannotBeKeptIsLeftOut(t *testing.T) {
 				c.cfg.MaxResultBytes = 2000
 				reg := newMapStore()
 				client := newClient(t, reg, dedupe.AtLeastOnce(), c.cfg)
-				rec := completing(t, client, dedupe.Result{Status: 201, Body: c.body})
+				rec := complete(t, client, dedupe.Result{Status: 201, Body: c.body})
 				got := replayedResult(t, client, rec)
 				if got.Omitted != c.want || got.Status != 201 ||
 					len(got.Body) > 0 || len(reg.Get(key).Result.Body) > 0 {
@@ -119,7 +119,7 @@ func TestWhatCannotBeKeptIsLeftOut(t *testing.T) {
 }
 
 // A Put whose response is lost is retried with the same blob ID. The lease continues to be renewed in the meantime.
-func TestBlobPutIsRepeated(t *testing.T) {
+func TestBlobPutIsRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBlobs()
@@ -128,7 +128,7 @@ func TestBlobPutIsRepeated(t *testing.T) {
 			MaxResultBytes: 100, Results: newResultStorage(t, results.Config{Blobs: b}),
 		})
 		body := []byte(incompressible(1000))
-		rec := completing(t, client, dedupe.Result{Body: body})
+		rec := complete(t, client, dedupe.Result{Body: body})
 		if got := replayedResult(t, client, rec); !bytes.Equal(got.Body, body) || b.Puts != 3 || len(b.Data) != 1 {
 			t.Errorf("got %d puts, %d blobs and a %d-byte body; want 3, 1 and the original body",
 				b.Puts, len(b.Data), len(got.Body))
@@ -139,7 +139,7 @@ func TestBlobPutIsRepeated(t *testing.T) {
 	})
 }
 
-func TestBlobIsKeptAsLongAsTheKeyTTLKeepsItsRecord(t *testing.T) {
+func TestBlobExpiryCoversKeyTTL(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
 	synctest.Test(t, func(t *testing.T) {
@@ -148,7 +148,7 @@ func TestBlobIsKeptAsLongAsTheKeyTTLKeepsItsRecord(t *testing.T) {
 			client := newClient(t, newMapStore(), dedupe.SameKey(keyTTL), dedupe.Config{
 				MaxResultBytes: 100, Results: newResultStorage(t, results.Config{Blobs: b}),
 			})
-			rec := completing(t, client, dedupe.Result{Body: []byte(incompressible(1000))})
+			rec := complete(t, client, dedupe.Result{Body: []byte(incompressible(1000))})
 			if got, stored := b.Expires[rec.Result.Blob]; !stored || !got.Equal(want) {
 				t.Errorf("key TTL %v: blob expires at %v, want %v", keyTTL, got, want)
 			}
@@ -159,7 +159,7 @@ func TestBlobIsKeptAsLongAsTheKeyTTLKeepsItsRecord(t *testing.T) {
 // Uploading a large result can be slow, and errors during credential rotation look like missing permissions. Put is
 // therefore retried for half a lease before the body is omitted. During shutdown, the limit is half of OutcomeTimeout,
 // which leaves the other half for writing the record.
-func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
+func TestBlobPutSurvivesCredentialRotation(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		down  time.Duration
@@ -219,13 +219,13 @@ func TestBlobPutOutlastsARotationOfCredentials(t *testing.T) {
 }
 
 // If a blob is missing or corrupt, the result is replayed without a body. If the blob store is down, the replay fails.
-func TestBlobTrouble(t *testing.T) {
+func TestReplayHandlesMissingCorruptAndUnreachableBlobs(t *testing.T) {
 	t.Parallel()
 	b := newBlobs()
 	cfg := dedupe.Config{MaxResultBytes: 100, Results: newResultStorage(t, results.Config{Blobs: b})}
 	reg := newMapStore()
 	client := newClient(t, reg, dedupe.AtLeastOnce(), cfg)
-	rec := completing(t, client, dedupe.Result{Status: 201, Body: []byte(incompressible(1000))})
+	rec := complete(t, client, dedupe.Result{Status: 201, Body: []byte(incompressible(1000))})
 	plain := newClient(t, reg, byMode["rerun"], dedupe.Config{})
 	if _, err := engine.FromClient(plain).ReplayResult(t.Context(), rec); !errors.Is(err, dedupe.ErrMisconfigured) {
 		t.Errorf("without a blob store: got %v, want ErrMisconfigured", err)
@@ -252,10 +252,10 @@ func TestBlobTrouble(t *testing.T) {
 }
 
 // A sealed result cannot be replayed by a client that has a different codec or no codec.
-func TestSealedNeedsItsCodec(t *testing.T) {
+func TestSealedResultRequiresMatchingCodec(t *testing.T) {
 	t.Parallel()
 	reg := newMapStore()
-	rec := completing(t,
+	rec := complete(t,
 		newClient(t, reg, dedupe.AtLeastOnce(),
 			dedupe.Config{Results: newResultStorage(t, results.Config{Codec: xor{}})}),
 		dedupe.Result{Body: []byte("secret")})
@@ -268,7 +268,7 @@ func TestSealedNeedsItsCodec(t *testing.T) {
 			t.Errorf("%s: got %v, want ErrMisconfigured naming the xor codec", name, err)
 		}
 	}
-	if _, err := results.New(results.Config{Codec: named("gzip")}); err == nil {
+	if _, err := results.New(results.Config{Codec: namedCodec("gzip")}); err == nil {
 		t.Error("New accepted a codec named gzip")
 	}
 	rec.Result.Encoding, rec.Result.Size = "gzip", 4
@@ -278,7 +278,7 @@ func TestSealedNeedsItsCodec(t *testing.T) {
 		t.Error("ReplayResult accepted invalid gzip data")
 	}
 	client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), compressing)
-	rec = completing(t, client, dedupe.Result{Body: make([]byte, 5000)})
+	rec = complete(t, client, dedupe.Result{Body: make([]byte, 5000)})
 	for _, size := range []int{4999, 5001} {
 		rec.Result.Size = size
 		if _, err := engine.FromClient(client).ReplayResult(t.Context(), rec); err == nil {
@@ -334,7 +334,7 @@ func TestReplayPolicies(t *testing.T) {
 				client := newClient(t, reg, dedupe.AtLeastOnce(), dedupe.Config{
 					Results: newResultStorage(t, results.Config{Regenerate: c.regenerate}),
 				})
-				completing(t, client, dedupe.Result{Status: 201, Body: []byte("url")}, c.set)
+				complete(t, client, dedupe.Result{Status: 201, Body: []byte("url")}, c.set)
 				if stored := len(reg.Get(key).Result.Body) > 0; stored != c.stored {
 					t.Errorf("stored %v, want %v", stored, c.stored)
 				}
@@ -362,7 +362,7 @@ func TestReplayPolicies(t *testing.T) {
 }
 
 // An error from Regenerate is returned to the caller, and the operation stays completed.
-func TestRegenerateFails(t *testing.T) {
+func TestRegenerateErrorIsReturnedToCaller(t *testing.T) {
 	t.Parallel()
 	for name, f := range map[string]func(context.Context, dedupe.Key) (dedupe.Result, error){
 		"error": func(context.Context, dedupe.Key) (dedupe.Result, error) { return dedupe.Result{}, errStore },
@@ -371,7 +371,7 @@ func TestRegenerateFails(t *testing.T) {
 		client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), dedupe.Config{
 			Results: newResultStorage(t, results.Config{Regenerate: f}),
 		})
-		rec := completing(t, client, dedupe.Result{Body: []byte("url")}, replay(store.ReplayRegenerated))
+		rec := complete(t, client, dedupe.Result{Body: []byte("url")}, replay(store.ReplayRegenerated))
 		if _, err := engine.FromClient(client).ReplayResult(t.Context(), rec); err == nil {
 			t.Errorf("%s: ReplayResult succeeded, want an error", name)
 		}
@@ -380,9 +380,9 @@ func TestRegenerateFails(t *testing.T) {
 }
 
 // If a codec or blob store misbehaves, the body is lost, but the operation still completes and lease renewal stops.
-func TestCompletionSurvivesWhatKeepsResults(t *testing.T) {
+func TestCompletionSurvivesFaultyCodecOrBlobStore(t *testing.T) {
 	t.Parallel()
-	for name, f := range map[string]shelfFunc{
+	for name, f := range map[string]storageFunc{
 		"waits for its context": func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() },
 		"hangs":                 func(ctx context.Context) error { <-time.After(time.Hour); return nil },
 		"panics":                func(context.Context) error { panic("boom") },
@@ -400,7 +400,7 @@ func TestCompletionSurvivesWhatKeepsResults(t *testing.T) {
 					reg := newMapStore()
 					client := newClient(t, reg, dedupe.AtLeastOnce(), cfg)
 					began := time.Now()
-					rec := completing(t, client,
+					rec := complete(t, client,
 						dedupe.Result{Status: 201, Body: []byte("a body of more than ten bytes")})
 					took := time.Since(began)
 					if rec.Result.Omitted == "" || rec.Result.Status != 201 || took > time.Minute {
@@ -419,12 +419,12 @@ func TestCompletionSurvivesWhatKeepsResults(t *testing.T) {
 
 // The number of hung calls is limited because each holds a result in memory. At the limit, results that need neither
 // the codec nor the blob store are still stored. Once the calls return, large results are stored again too.
-func TestWhatHangsIsBounded(t *testing.T) {
+func TestHungStorageCallsAreBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var inside, most atomic.Int64
 		responds := make(chan struct{})
-		hangs := shelfFunc(func(context.Context) error {
+		hangs := storageFunc(func(context.Context) error {
 			most.Store(max(most.Load(), inside.Add(1)))
 			defer inside.Add(-1)
 			<-responds
@@ -472,10 +472,10 @@ func TestWhatHangsIsBounded(t *testing.T) {
 
 // If the blob store hangs while an unknown outcome is being resolved, the record is completed without a body before the
 // caller's deadline.
-func TestResolutionSurvivesWhatKeepsResults(t *testing.T) {
+func TestResolutionSurvivesHungBlobStore(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		hangs := shelfFunc(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
+		hangs := storageFunc(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
 		reg := newMapStore()
 		client := newClient(t, reg, dedupe.AtMostOnce(), dedupe.Config{
 			Results:        newResultStorage(t, results.Config{Blobs: hangs}),

@@ -16,7 +16,7 @@ import (
 var errDown = errors.New("the provider is down")
 
 // Dropping commits simulates a crash, which loses the last few seconds of offset commits.
-func TestDuplicatesAndLostCommitsSendNoSecondEmail(t *testing.T) {
+func TestDuplicatesAndLostCommitsDoNotResendEmail(t *testing.T) {
 	onKafka(t, func(h *harness) {
 		var losing atomic.Bool
 		losing.Store(true)
@@ -52,7 +52,7 @@ func TestOneTransientErrorStallsThePartitionForASecond(t *testing.T) {
 	})
 }
 
-func TestStopCommitsNothingPastAnUnfinishedRecord(t *testing.T) {
+func TestShutdownDoesNotCommitPastAnUnfinishedRecord(t *testing.T) {
 	onKafka(t, func(h *harness) {
 		h.provider = func(e email) error { return map[string]error{"b": errDown}[e.ID] }
 		h.produce(0, "a", "b", "c")
@@ -67,7 +67,7 @@ func TestStopCommitsNothingPastAnUnfinishedRecord(t *testing.T) {
 	})
 }
 
-func TestRecordsThatCannotRunAreDeadLettered(t *testing.T) {
+func TestUnprocessableRecordsAreDeadLettered(t *testing.T) {
 	onKafka(t, func(h *harness) {
 		h.provider = func(e email) error {
 			return map[string]error{"bounces": dedupe.Permanent(errors.New("no such address")), "fails": errDown}[e.ID]
@@ -87,7 +87,7 @@ func TestRecordsThatCannotRunAreDeadLettered(t *testing.T) {
 	})
 }
 
-func TestRecordIsCommittedOnlyAfterItsDeadLetter(t *testing.T) {
+func TestOffsetIsCommittedOnlyAfterDeadLetterIsProduced(t *testing.T) {
 	onKafka(t, func(h *harness) {
 		h.produceValue(0, "no JSON")
 		h.produce(0, "a")
@@ -104,7 +104,7 @@ func TestRecordIsCommittedOnlyAfterItsDeadLetter(t *testing.T) {
 	})
 }
 
-func TestNewOwnerGoesOnSoonAfterTheLastOneHasSent(t *testing.T) {
+func TestNewOwnerResumesSoonAfterPreviousOwnerFinishes(t *testing.T) {
 	onKafka(t, func(h *harness) {
 		h.provider = func(email) error {
 			time.Sleep(2 * time.Second)

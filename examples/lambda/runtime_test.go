@@ -68,7 +68,7 @@ func refundEvent(ctx context.Context) (*sqs.Source, []byte) {
 	}}}))
 }
 
-func TestAnInvocationByAWSsRuntimeExportsItsTelemetry(t *testing.T) {
+func TestLambdaRuntimeInvocationExportsTelemetry(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(&fakeBank{})
 	defer server.Close()

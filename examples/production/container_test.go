@@ -9,7 +9,7 @@ import (
 )
 
 // https://kubernetes.io/docs/concepts/security/pod-security-standards/#restricted
-func TestManifestFitsARestrictedNamespaceAndLimitsMemory(t *testing.T) {
+func TestManifestMeetsRestrictedPodSecurityAndLimitsMemory(t *testing.T) {
 	t.Parallel()
 	manifest, err := os.ReadFile("worker.yaml")
 	must(t, err)

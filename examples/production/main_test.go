@@ -82,7 +82,7 @@ func TestWorker(t *testing.T) {
 	}
 }
 
-func TestGracePeriodCoversTheLongestStop(t *testing.T) {
+func TestGracePeriodCoversWorstCaseShutdown(t *testing.T) {
 	manifest, err := os.ReadFile("worker.yaml")
 	must(t, err)
 	_, rest, _ := strings.Cut(string(manifest), "terminationGracePeriodSeconds:")

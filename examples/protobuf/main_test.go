@@ -22,7 +22,7 @@ func encode(t *testing.T, order *Order) []byte {
 
 // Protobuf merges concatenated messages when decoding, which lets this test control the order of fields and map entries
 // on the wire.
-func TestRetryIsRecognisedByItsValues(t *testing.T) {
+func TestRetryIsRecognizedByDecodedValues(t *testing.T) {
 	t.Parallel()
 	head := encode(t, &Order{Id: "order-17", Address: "1 Main St"})
 	tea := encode(t, &Order{Quantities: map[string]int32{"tea": 2}})

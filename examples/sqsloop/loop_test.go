@@ -35,7 +35,7 @@ func TestLoopPaysOnce(t *testing.T) {
 	})
 }
 
-func TestLoopDeadLettersWhatCannotRun(t *testing.T) {
+func TestLoopDeadLettersUnprocessableMessages(t *testing.T) {
 	onBothQueues(t, func(t *testing.T, h *harness) {
 		h.failure = dedupe.Permanent(errors.New("declined"))
 		h.send("k", body)
@@ -56,7 +56,7 @@ func TestLoopDeadLettersWhatCannotRun(t *testing.T) {
 	})
 }
 
-func TestLoopWaitsForTheProvider(t *testing.T) {
+func TestLoopDelaysRedeliveryOnRetryAfter(t *testing.T) {
 	onBothQueues(t, func(t *testing.T, h *harness) {
 		h.failure = dedupe.RetryAfter(dedupe.NotCommitted(errors.New("busy")), day)
 		h.send("k", body)
@@ -71,7 +71,7 @@ func TestLoopWaitsForTheProvider(t *testing.T) {
 
 // A naive loop does not back off after a failure, so with a maxReceiveCount of 5, the last delivery comes after only
 // four visibility timeouts. This loop must survive longer outages.
-func TestLoopOutlastsAPlainLoopWithFiveReceives(t *testing.T) {
+func TestLoopSurvivesLongOutageWithinFiveReceives(t *testing.T) {
 	const plainLoop = 4 * visibilityTimeout
 	for _, outage := range []time.Duration{40 * time.Second, plainLoop + time.Minute, 100 * time.Minute} {
 		t.Run(outage.String(), func(t *testing.T) {
@@ -95,7 +95,7 @@ func TestLoopOutlastsAPlainLoopWithFiveReceives(t *testing.T) {
 	}
 }
 
-func TestLoopNeverRepeatsAnUnknownRefund(t *testing.T) {
+func TestLoopNeverRepeatsRefundWithUnknownOutcome(t *testing.T) {
 	onBothQueues(t, func(t *testing.T, h *harness) {
 		h.failure = errors.New("timeout")
 		h.send("k", body)

@@ -17,7 +17,7 @@ func (h *harness) do() (dedupe.Reply[string], error) {
 		func(ctx context.Context, op *dedupe.Operation) (string, error) { return h.payOnce(ctx, op, refund{}) })
 }
 
-func TestOldDuplicateIsFound(t *testing.T) {
+func TestRefundTableCatchesDuplicateAfterRecordExpires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h, own, paidUnder := newHarness(t, ""), &memoryRefundTable{}, []string{}

@@ -18,17 +18,17 @@ import (
 func TestKilledKafkaWorkersPayOnce(t *testing.T) {
 	t.Parallel()
 	bin := build(t)
-	env := environment(server(t, "refunds"))
+	env := environment(startEmulator(t, "refunds"))
 	journal := filepath.Join(t.TempDir(), "journal.jsonl")
 	args := []string{
-		"-source", "kafka", "-brokers", brokers(t), "-table", "claimonce", "-run", "killed", "-journal", journal,
+		"-source", "kafka", "-brokers", startBroker(t), "-table", "claimonce", "-run", "killed", "-journal", journal,
 	}
 	for range 2 {
-		killPaying(t, bin, env, journal, args...)
+		killWhilePaying(t, bin, env, journal, args...)
 	}
-	checkBundled(t, finish(t, bin, env, args...))
+	checkBundled(t, runWorker(t, bin, env, args...))
 
-	again := finish(t, bin, env, args...)
+	again := runWorker(t, bin, env, args...)
 	checkBundled(t, again)
 	if again.HandlerRuns > 2*5 {
 		t.Errorf(
@@ -37,8 +37,8 @@ func TestKilledKafkaWorkersPayOnce(t *testing.T) {
 	}
 }
 
-// brokers starts an in-process Kafka broker and returns its address.
-func brokers(t *testing.T) string {
+// startBroker starts an in-process Kafka broker and returns its address.
+func startBroker(t *testing.T) string {
 	t.Helper()
 	broker, err := kfake.NewCluster(kfake.NumBrokers(1))
 	if err != nil {
@@ -48,8 +48,8 @@ func brokers(t *testing.T) string {
 	return broker.ListenAddrs()[0]
 }
 
-// killPaying starts a worker and sends it SIGKILL once it has added at least 100 entries to the payment journal.
-func killPaying(t *testing.T, bin string, env []string, journal string, args ...string) {
+// killWhilePaying starts a worker and sends it SIGKILL once it has added at least 100 entries to the payment journal.
+func killWhilePaying(t *testing.T, bin string, env []string, journal string, args ...string) {
 	t.Helper()
 	before := payments(t, journal)
 	cmd := exec.CommandContext(t.Context(), bin, append([]string{"-json"}, args...)...)

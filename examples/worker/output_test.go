@@ -19,7 +19,7 @@ import (
 
 const bundledRequests = 1182
 
-func TestOutputFollowsOneRefundAndAddsUp(t *testing.T) {
+func TestOutputShowsRefundTimelineAndConsistentTotals(t *testing.T) {
 	t.Parallel()
 	withFakeClock(t, func(t *testing.T) {
 		out, progress, err := runInMemory(t.Context(), memstore.New())
@@ -61,7 +61,7 @@ func TestOutputOfSecondRunReportsNoPayment(t *testing.T) {
 	})
 }
 
-func TestOutputOfInterruptedRunAddsUp(t *testing.T) {
+func TestInterruptedRunPrintsConsistentTotals(t *testing.T) {
 	t.Parallel()
 	withFakeClock(t, func(t *testing.T) {
 		ctx, interrupt := context.WithCancel(t.Context())

@@ -16,8 +16,8 @@ import (
 )
 
 // The demo substitutes its own source and store, so only this test covers the ones that users get by copying refund.go.
-func TestRunPaysFromTheQueueInTheEnvironment(t *testing.T) {
-	stack := ownStack(t)
+func TestRunConsumesQueueConfiguredByEnvironment(t *testing.T) {
+	stack := newIsolatedStack(t)
 	refund := Refund{Charge: "ch_1", Amount: "687.20", Currency: "CHF"}
 	m := consumertest.Message("refund-17", refund, "Tenant", "acme")
 	stack.Send(m, m)
@@ -33,9 +33,9 @@ func TestRunPaysFromTheQueueInTheEnvironment(t *testing.T) {
 	}
 }
 
-// ownStack starts a new emulator and points the environment at it. It avoids the developer's own server, which may
+// newIsolatedStack starts a new emulator and points the environment at it. It avoids the developer's own server, which may
 // already have a table named "claimonce".
-func ownStack(t *testing.T) *localtest.Stack {
+func newIsolatedStack(t *testing.T) *localtest.Stack {
 	t.Helper()
 	for _, service := range []string{"", "_SQS", "_DYNAMODB"} {
 		t.Setenv("AWS_ENDPOINT_URL"+service, "")

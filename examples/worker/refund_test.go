@@ -21,7 +21,7 @@ func (b *recordingBank) Refund(_ context.Context, _ string, r Refund) (string, e
 	return "re_1", nil
 }
 
-func TestBankGetsTheWholeRefundOnce(t *testing.T) {
+func TestBankReceivesRefundOnceWithAllFields(t *testing.T) {
 	t.Parallel()
 	refund := Refund{Charge: "ch_1", Amount: "687.20", Currency: "CHF"}
 	m := consumertest.Message("refund-17", refund, "Tenant", "acme")

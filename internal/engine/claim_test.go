@@ -28,7 +28,7 @@ func finish(t testing.TB, client *dedupe.Client, k dedupe.Key, body string) {
 }
 
 // A claim costs one conditional write if the key is new, expired, in progress or completed.
-func TestCallsPerClaim(t *testing.T) {
+func TestStoreCallsPerClaim(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		mapStore := newMapStore()
@@ -68,7 +68,7 @@ func TestCallsPerClaim(t *testing.T) {
 	})
 }
 
-func TestOwnWriteIsNoRival(t *testing.T) {
+func TestRetriedClaimRecognizesItsOwnWrite(t *testing.T) {
 	t.Parallel()
 	for name, faults := range map[string][]fault{
 		"response lost":                     {loseResponse},
@@ -106,7 +106,7 @@ func TestOwnWriteIsNoRival(t *testing.T) {
 
 // A claim may have been stored even though the worker's context was canceled, so the engine must release it using a
 // separate context.
-func TestClaimWithdrawnSinceItsContextEnded(t *testing.T) {
+func TestClaimIsWithdrawnWhenContextIsCanceled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ln := &faultyStore{MapStore: newMapStore()}
@@ -124,7 +124,7 @@ func TestClaimWithdrawnSinceItsContextEnded(t *testing.T) {
 }
 
 // Withdrawing a claim has a timeout, so that an unresponsive store cannot block the worker.
-func TestClaimWithdrawnInBoundedTime(t *testing.T) {
+func TestClaimWithdrawalTimesOutWhenStoreHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ln := &faultyStore{MapStore: newMapStore()}
@@ -176,7 +176,7 @@ func TestClaimRejectsBadRequests(t *testing.T) {
 }
 
 // Load treats an expired record as absent, even if it is still stored.
-func TestLoad(t *testing.T) {
+func TestLoadTreatsExpiredRecordAsAbsent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ln := &faultyStore{MapStore: newMapStore()}

@@ -12,7 +12,7 @@ import (
 )
 
 // Clock jumps and clock skew between workers are covered in tests/simulation.
-func TestTakeoverIsLateByTheDifferenceOfTheClocks(t *testing.T) {
+func TestTakeoverIsDelayedByClockSkew(t *testing.T) {
 	t.Parallel()
 	for _, ahead := range []time.Duration{3 * time.Second, 8 * time.Second, -8 * time.Second, time.Hour, -time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
@@ -31,7 +31,7 @@ func TestTakeoverIsLateByTheDifferenceOfTheClocks(t *testing.T) {
 	}
 }
 
-func TestWarnsOnceEachTimeThatTheClocksMoveApart(t *testing.T) {
+func TestWarnsOnceEachTimeClocksDriftApart(t *testing.T) {
 	t.Parallel()
 	var log strings.Builder
 	records := &faultyStore{MapStore: newMapStore()}

@@ -19,25 +19,25 @@ const (
 )
 
 var (
-	bubble           = dedupetest.RunWithSynctestClient
-	byMode           = dedupetest.RecoveryByMode
-	claim            = dedupetest.ClaimDefaultKey
-	claimKey         = dedupetest.ClaimKey
-	completing       = dedupetest.CompleteDefaultKey
-	errStore         = dedupetest.ErrStore
-	inHandler        = dedupetest.ClaimAndRunHandler
-	incompressible   = dedupetest.IncompressibleText
-	newResultStorage = dedupetest.NewResultStorage
-	key              = dedupetest.Key
-	loadRecord       = dedupetest.LoadRecord
-	newBlobs         = dedupetest.NewMemoryBlobStore
-	newClient        = dedupetest.NewClient
-	newMapStore      = dedupetest.NewMapStore
-	random           = dedupetest.RandomBytes
-	replayedResult   = dedupetest.ReplayedResult
-	request          = dedupetest.RequestForBody
-	returning        = dedupetest.HandlerReturning
-	sealing          = dedupetest.NewEncryptingClient
-	sendingTo        = dedupetest.OutboxSendingHandler
-	wantOutcome      = dedupetest.WantClaimOutcome
+	bubble              = dedupetest.RunWithSynctestClient
+	byMode              = dedupetest.RecoveryByMode
+	claim               = dedupetest.ClaimDefaultKey
+	claimKey            = dedupetest.ClaimKey
+	completing          = dedupetest.CompleteDefaultKey
+	errStore            = dedupetest.ErrStore
+	inHandler           = dedupetest.ClaimAndRunHandler
+	incompressible      = dedupetest.IncompressibleText
+	newResultStorage    = dedupetest.NewResultStorage
+	key                 = dedupetest.Key
+	loadRecord          = dedupetest.LoadRecord
+	newBlobs            = dedupetest.NewMemoryBlobStore
+	newClient           = dedupetest.NewClient
+	newMapStore         = dedupetest.NewMapStore
+	random              = dedupetest.RandomBytes
+	replayedResult      = dedupetest.ReplayedResult
+	request             = dedupetest.RequestForBody
+	returning           = dedupetest.HandlerReturning
+	newEncryptingClient = dedupetest.NewEncryptingClient
+	sendingTo           = dedupetest.OutboxSendingHandler
+	wantOutcome         = dedupetest.WantClaimOutcome
 )

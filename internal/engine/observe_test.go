@@ -19,7 +19,7 @@ import (
 )
 
 // An Observe callback that calls runtime.Goexit, as t.FailNow does, must not silently stop lease renewal.
-func TestObserveThatEndsItsGoroutine(t *testing.T) {
+func TestGoexitInObserveDoesNotStopLeaseRenewal(t *testing.T) {
 	t.Parallel()
 	said := &collector{}
 	var cfg dedupe.Config
@@ -28,7 +28,7 @@ func TestObserveThatEndsItsGoroutine(t *testing.T) {
 	bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
 		reported := make(chan engine.RunResult, 1)
 		op := claim(t, client, bodyA).Operation
-		go func() { reported <- dedupetest.RunHandler(t.Context(), op, lasting(5*time.Minute)) }()
+		go func() { reported <- dedupetest.RunHandler(t.Context(), op, sleepFor(5*time.Minute)) }()
 		for range 4 {
 			time.Sleep(time.Minute)
 			if rec := ln.Get(key); !rec.Lease.LockedUntil.After(time.Now()) {
@@ -45,7 +45,7 @@ func TestObserveThatEndsItsGoroutine(t *testing.T) {
 }
 
 // The Observe callback receives the caller's context and finishes before Claim returns.
-func TestObserveIsWaitedFor(t *testing.T) {
+func TestClaimWaitsForObserveCallback(t *testing.T) {
 	t.Parallel()
 	type name struct{}
 	var seen atomic.Int32
@@ -67,7 +67,7 @@ func TestObserveIsWaitedFor(t *testing.T) {
 
 // When the handler returns, the engine cancels any lease renewal in flight. That must not be reported as a store error,
 // but a renewal that times out must be.
-func TestRenewalThatTheEngineCancelsIsNoStoreError(t *testing.T) {
+func TestCanceledRenewalIsNotReportedAsStoreError(t *testing.T) {
 	t.Parallel()
 	const renewEvery = 20 * time.Second
 	for runs, want := range map[time.Duration]int32{renewEvery + time.Second: 0, 2*renewEvery + time.Second: 1} {
@@ -81,7 +81,7 @@ func TestRenewalThatTheEngineCancelsIsNoStoreError(t *testing.T) {
 		bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
 			op := claim(t, client, bodyA).Operation
 			ln.FailNext(dedupetest.Hangs)
-			if s := dedupetest.RunHandler(t.Context(), op, lasting(runs)); s.State != store.StateCompleted {
+			if s := dedupetest.RunHandler(t.Context(), op, sleepFor(runs)); s.State != store.StateCompleted {
 				t.Errorf("got %v, %v, want completed", s.State, s.Err)
 			}
 		})
@@ -91,15 +91,15 @@ func TestRenewalThatTheEngineCancelsIsNoStoreError(t *testing.T) {
 	}
 }
 
-// misconfigured is a store whose writes fail with ErrMisconfigured while broken is set.
-type misconfigured struct {
+// misconfiguredStore is a store whose writes fail with ErrMisconfigured while broken is set.
+type misconfiguredStore struct {
 	*faultyStore
 
 	broken atomic.Bool
 	calls  atomic.Int32
 }
 
-func (m *misconfigured) CompareAndSwap(
+func (m *misconfiguredStore) CompareAndSwap(
 	ctx context.Context, key dedupe.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
 	if m.broken.Load() {
@@ -111,10 +111,10 @@ func (m *misconfigured) CompareAndSwap(
 
 // Only an operator can fix a configuration error, so the engine does not retry the claim. It does retry writing a
 // handler's outcome, with backoff, until the configuration is fixed.
-func TestMisconfigurationIsNotRepeatedAtOnce(t *testing.T) {
+func TestConfigurationErrorIsNotRetriedImmediately(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, _ *dedupe.Client) {
-		m := &misconfigured{faultyStore: ln}
+		m := &misconfiguredStore{faultyStore: ln}
 		client := newClient(t, m, byMode["rerun"], dedupe.Config{})
 		m.broken.Store(true)
 		_, err := dedupetest.EngineOf(client).Claim(t.Context(), request(t, client, key, bodyA))
@@ -138,16 +138,16 @@ func TestMisconfigurationIsNotRepeatedAtOnce(t *testing.T) {
 	})
 }
 
-type tracing struct{}
+type traceKey struct{}
 
 // The transition reported for a duplicate carries the trace of the original run. The trace never affects the outcome of
 // a claim, even if it is too long or the Trace callback panics.
-func TestDuplicateHearsTheFirstRunsTrace(t *testing.T) {
+func TestDuplicateReportsTraceOfOriginalRun(t *testing.T) {
 	t.Parallel()
 	var seen []dedupe.Transition
 	var cfg dedupe.Config
 	cfg.Trace = func(ctx context.Context) string {
-		name, _ := ctx.Value(tracing{}).(string)
+		name, _ := ctx.Value(traceKey{}).(string)
 		if name == "panic" {
 			panic("boom")
 		}
@@ -155,7 +155,7 @@ func TestDuplicateHearsTheFirstRunsTrace(t *testing.T) {
 	}
 	cfg.Observe = func(_ context.Context, o dedupe.Transition) { seen = append(seen, o) }
 	bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
-		under := func(name string) context.Context { return context.WithValue(t.Context(), tracing{}, name) }
+		under := func(name string) context.Context { return context.WithValue(t.Context(), traceKey{}, name) }
 		a, err := dedupetest.EngineOf(client).Claim(under("first"), request(t, client, key, bodyA))
 		if err != nil {
 			t.Fatal(err)
@@ -183,23 +183,23 @@ func TestDuplicateHearsTheFirstRunsTrace(t *testing.T) {
 	})
 }
 
-// slow is a store that delays each write by one second.
-type slow struct{ *faultyStore }
+// slowStore is a store that delays each write by one second.
+type slowStore struct{ *faultyStore }
 
-func (s slow) CompareAndSwap(
+func (s slowStore) CompareAndSwap(
 	ctx context.Context, key dedupe.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
 	time.Sleep(time.Second)
 	return s.faultyStore.CompareAndSwap(ctx, key, expect, next)
 }
 
-func TestTransitionSaysHowLongTheStoreTook(t *testing.T) {
+func TestTransitionReportsStoreLatency(t *testing.T) {
 	t.Parallel()
 	var seen []dedupe.Transition
 	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, _ *dedupe.Client) {
 		var cfg dedupe.Config
 		cfg.Observe = func(_ context.Context, o dedupe.Transition) { seen = append(seen, o) }
-		client := newClient(t, slow{ln}, dedupe.AtLeastOnce(), cfg)
+		client := newClient(t, slowStore{ln}, dedupe.AtLeastOnce(), cfg)
 		claim(t, client, bodyA)
 		claim(t, client, bodyA)
 		for i, want := range []outcome.Outcome{outcome.Claimed, outcome.InProgress} {

@@ -14,8 +14,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// lasting returns a handler that succeeds after d, or fails if its context is canceled first.
-func lasting(d time.Duration) dedupetest.Handler {
+// sleepFor returns a handler that succeeds after d, or fails if its context is canceled first.
+func sleepFor(d time.Duration) dedupetest.Handler {
 	return func(ctx context.Context, _ *dedupe.Operation) (dedupe.Result, error) {
 		select {
 		case <-time.After(d):
@@ -32,7 +32,7 @@ func TestLeaseIsRenewedForTenMinutes(t *testing.T) {
 		other := newClient(t, ln.MapStore, byMode["no_rerun"], dedupe.Config{})
 		a := claim(t, client, bodyA)
 		done := make(chan engine.RunResult, 1)
-		go func() { done <- dedupetest.RunHandler(t.Context(), a.Operation, lasting(10*time.Minute)) }()
+		go func() { done <- dedupetest.RunHandler(t.Context(), a.Operation, sleepFor(10*time.Minute)) }()
 		for range 10*60 - 1 {
 			time.Sleep(time.Second)
 			wantOutcome(t, claim(t, other, bodyA), outcome.InProgress)
@@ -89,7 +89,7 @@ func TestLostLeaseStopsTheHandlerInTime(t *testing.T) {
 }
 
 // A failed lease renewal must not prevent later renewals.
-func TestRenewalGoesOnAfterErrors(t *testing.T) {
+func TestRenewalContinuesAfterErrors(t *testing.T) {
 	t.Parallel()
 	for name, faults := range map[string][]fault{
 		"requests lost": {loseRequest, loseRequest}, "responses lost": {loseResponse, loseResponse},
@@ -98,7 +98,7 @@ func TestRenewalGoesOnAfterErrors(t *testing.T) {
 			bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
 				a := claim(t, client, bodyA)
 				ln.FailNext(faults...)
-				s := dedupetest.RunHandler(t.Context(), a.Operation, lasting(5*time.Minute))
+				s := dedupetest.RunHandler(t.Context(), a.Operation, sleepFor(5*time.Minute))
 				if s.State != store.StateCompleted || s.HandlerErr != nil {
 					t.Errorf("got %v, %v; want completed", s.State, s.HandlerErr)
 				}
@@ -109,7 +109,7 @@ func TestRenewalGoesOnAfterErrors(t *testing.T) {
 
 // The lease is still renewed while a canceled handler winds down, so that no other worker runs the operation
 // concurrently.
-func TestRenewalGoesOnWhileTheHandlerWindsDown(t *testing.T) {
+func TestRenewalContinuesUntilCanceledHandlerReturns(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
 		a := claim(t, client, bodyA)
@@ -132,7 +132,7 @@ func TestRenewalGoesOnWhileTheHandlerWindsDown(t *testing.T) {
 }
 
 // A panic or runtime.Goexit terminates only the handler and is treated as an unclassified error.
-func TestHandlerThatDoesNotReturn(t *testing.T) {
+func TestHandlerPanicOrGoexitBecomesPanicError(t *testing.T) {
 	t.Parallel()
 	for name, handler := range map[string]dedupetest.Handler{
 		"panic": func(context.Context, *dedupe.Operation) (dedupe.Result, error) { panic("card 4111") },
@@ -165,7 +165,7 @@ func TestHandlerThatDoesNotReturn(t *testing.T) {
 
 // If the context is canceled before the handler starts, the claim is released without counting an attempt, so that
 // shutting down a worker does not use up attempts.
-func TestNotStartedSinceTheContextIsOver(t *testing.T) {
+func TestCancellationBeforeStartDoesNotCountAsAttempt(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
 		a := claim(t, client, bodyA)
@@ -181,7 +181,7 @@ func TestNotStartedSinceTheContextIsOver(t *testing.T) {
 }
 
 // A handler may run a nested operation. Even if the inner operation never started, the outer one may have taken effect.
-func TestInnerOperationNeverStarted(t *testing.T) {
+func TestOuterOutcomeIsUnknownEvenIfInnerOperationNeverStarted(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["marked"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
 		inner := key

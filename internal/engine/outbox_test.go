@@ -43,11 +43,11 @@ func TestMarkSentIsWrittenOnce(t *testing.T) {
 }
 
 // An oversized result is omitted from the record, but its outbox messages are side effects and must be kept.
-func TestMessagesOutliveALargeResult(t *testing.T) {
+func TestOutboxMessagesAreKeptWhenResultIsTooLarge(t *testing.T) {
 	t.Parallel()
 	office := &fakeSender{}
 	ln := &faultyStore{MapStore: newMapStore()}
-	client := newClient(t, bounded{ln}, dedupe.AtLeastOnce(), office.DedupeConfig())
+	client := newClient(t, cappedStore{ln}, dedupe.AtLeastOnce(), office.DedupeConfig())
 	rec := completing(t, client, dedupe.Result{Status: 201, Body: []byte(incompressible(3000))}, sendingTo(t, "mails"))
 	if rec.Result.Omitted != store.OmittedTooLarge || !rec.HasUnsentMessages() {
 		t.Fatalf("got %+v and %d unsent messages, want no body and 1 message", rec.Result, rec.Outbox.Count)
@@ -58,7 +58,7 @@ func TestMessagesOutliveALargeResult(t *testing.T) {
 }
 
 // A reconciler that has already loaded a record does not need to read it again.
-func TestBeginReconcileOfASeenRecord(t *testing.T) {
+func TestBeginReconcileDoesNotReloadSuppliedRecord(t *testing.T) {
 	t.Parallel()
 	mapStore := newMapStore()
 	client := newClient(t, mapStore, byMode["no_rerun"], dedupe.Config{})

@@ -16,7 +16,7 @@ import (
 )
 
 // The reconciler recognizes its own writes when it retries them after a lost response.
-func TestReconcileWithLostResponses(t *testing.T) {
+func TestReconcileSucceedsDespiteLostResponses(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
 		inHandler(t, client, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
@@ -36,7 +36,7 @@ func TestReconcileWithLostResponses(t *testing.T) {
 
 // A failed write is reported to Observe as an error, without an outcome. Otherwise an observer could count a transition
 // twice, or count one that never happened.
-func TestTransitionOfAFailedWrite(t *testing.T) {
+func TestFailedWriteIsObservedAsErrorOnly(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, _ *dedupe.Client) {
 		var seen []dedupe.Transition
@@ -60,12 +60,12 @@ func TestTransitionOfAFailedWrite(t *testing.T) {
 }
 
 // A panic in the Observe callback must not crash the worker.
-func TestObserveThatPanics(t *testing.T) {
+func TestPanicInObserveDoesNotPreventCompletion(t *testing.T) {
 	t.Parallel()
 	var cfg dedupe.Config
 	cfg.Observe = func(context.Context, dedupe.Transition) { panic("no") }
 	bubble(t, dedupe.AtLeastOnce(), cfg, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
-		s := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation, lasting(time.Minute))
+		s := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation, sleepFor(time.Minute))
 		if s.State != store.StateCompleted || ln.Get(key).State != store.StateCompleted {
 			t.Errorf("got %v, want completed", s.State)
 		}
@@ -73,7 +73,7 @@ func TestObserveThatPanics(t *testing.T) {
 }
 
 // Anyone can read the owner's token from a record, so ApplyEvent must not let a caller use it to act as the owner.
-func TestApplyRejectsAnOwnersEvents(t *testing.T) {
+func TestApplyEventRejectsOwnerOnlyEvents(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
 		seen := claim(t, client, bodyA).Record
@@ -92,7 +92,7 @@ func correction(body string) rules.OperatorOverride {
 
 func TestACorrectionNeitherLosesNorRepeatsMessages(t *testing.T) {
 	t.Parallel()
-	_, client := sealing(t)
+	_, client := newEncryptingClient(t)
 	first := completing(t, client, dedupe.Result{Body: []byte("wrong")}, sendingTo(t, "mails"))
 	if _, err := triage.ApplyOverride(t.Context(), client, first, correction("right")); !errors.Is(err,
 		dedupe.ErrNotAllowed) {

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestTenantsDoNotMeet(t *testing.T) {
+func TestTenantsAreIsolated(t *testing.T) {
 	t.Parallel()
 	mapStore := newMapStore()
 	client := newClient(t, mapStore, dedupetest.RecoveryWithoutLookups(), dedupe.Config{})
@@ -33,7 +33,7 @@ func TestTenantsDoNotMeet(t *testing.T) {
 	}
 }
 
-func TestOneEventForSeveralOperations(t *testing.T) {
+func TestOperationsWithSameIDAreIndependent(t *testing.T) {
 	t.Parallel()
 	client := newClient(t, newMapStore(), dedupetest.RecoveryWithoutLookups(), dedupe.Config{})
 	charge, mail := key, key
@@ -46,7 +46,7 @@ func TestOneEventForSeveralOperations(t *testing.T) {
 }
 
 // A republished request has the same idempotency key, so it is a duplicate even if its JSON is formatted differently.
-func TestRepublishedIntentIsADuplicate(t *testing.T) {
+func TestRepublishedRequestIsADuplicate(t *testing.T) {
 	t.Parallel()
 	client := newClient(t, newMapStore(), dedupetest.RecoveryWithoutLookups(), dedupe.Config{})
 	finish(t, client, key, bodyA)
@@ -59,7 +59,7 @@ func TestRepublishedIntentIsADuplicate(t *testing.T) {
 	}
 }
 
-func TestVolatileFieldsDoNotCount(t *testing.T) {
+func TestFingerprintIgnoresVolatileFields(t *testing.T) {
 	t.Parallel()
 	first := `{"amount":1,"sent_at":"10:00","items":[{"id":1,"updated":1}]}`
 	again := `{"amount":1,"sent_at":"10:05","items":[{"id":1,"updated":2}]}`
@@ -78,7 +78,7 @@ func TestVolatileFieldsDoNotCount(t *testing.T) {
 
 // Reported elsewhere: hashing the envelope's id made retries fail.
 // https://github.com/Universal-Commerce-Protocol/ucp/pull/782
-func TestOnlyThePayloadCounts(t *testing.T) {
+func TestFingerprintCoversOnlySelectedPayload(t *testing.T) {
 	t.Parallel()
 	client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), dedupe.Config{
 		Fingerprint: fingerprint.Config{Select: "/payload"},
@@ -93,7 +93,7 @@ func TestOnlyThePayloadCounts(t *testing.T) {
 }
 
 // A corrected request that reuses the original key is rejected as key reuse. Under a new key, it runs exactly once.
-func TestCorrectedRequestHasAWayIn(t *testing.T) {
+func TestCorrectedRequestRequiresNewKey(t *testing.T) {
 	t.Parallel()
 	client := newClient(t, newMapStore(), dedupetest.RecoveryWithoutLookups(), dedupe.Config{})
 	inHandler(t, client, func(context.Context, *dedupe.Operation) error {

@@ -19,7 +19,7 @@ import (
 )
 
 // A result that is too large to store is reported once.
-func TestResultsLeftOutAreLogged(t *testing.T) {
+func TestOmittedResultsAreLogged(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		cfg  dedupe.Config
@@ -38,7 +38,7 @@ func TestResultsLeftOutAreLogged(t *testing.T) {
 			t.Parallel()
 			var said bytes.Buffer
 			c.cfg.Logger = slog.New(slog.NewTextHandler(&said, nil))
-			completing(t, newClient(t, bounded{&faultyStore{MapStore: newMapStore()}}, dedupe.AtLeastOnce(), c.cfg),
+			completing(t, newClient(t, cappedStore{&faultyStore{MapStore: newMapStore()}}, dedupe.AtLeastOnce(), c.cfg),
 				dedupe.Result{Body: []byte(c.body)})
 			got := strings.Count(said.String(), "left out")
 			if got != min(len(c.want), 1) || !strings.Contains(said.String(), c.want) {
@@ -74,7 +74,7 @@ func TestBlobLivesAsLongAsItsRecord(t *testing.T) {
 
 // When a reconciler stores a large result, it must not overwrite the owner's blob, because the owner's completion may
 // still arrive.
-func TestBlobsOfOwnerAndReconcilerDiffer(t *testing.T) {
+func TestOwnerAndReconcilerUseSeparateBlobs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b, ln := newBlobs(), &faultyStore{MapStore: newMapStore()}
@@ -83,7 +83,7 @@ func TestBlobsOfOwnerAndReconcilerDiffer(t *testing.T) {
 		})
 		op := claim(t, client, bodyA).Operation
 		ln.SetPersistentFault(loseRequest)
-		done := finishing(t.Context(), engine.WrapOpaque[dedupe.Operation](op), dedupe.Result{Body: random(1000)}, nil)
+		done := runAsync(t.Context(), engine.WrapOpaque[dedupe.Operation](op), dedupe.Result{Body: random(1000)}, nil)
 		time.Sleep(2 * time.Minute)
 		other := newClient(t, ln.MapStore, dedupe.AtMostOnce(), dedupe.Config{
 			MaxResultBytes: 100, Results: newResultStorage(t, results.Config{Blobs: b}),

@@ -81,7 +81,7 @@ func TestClaimStartsTheStepOfACall(t *testing.T) {
 	}
 }
 
-func TestCallWithoutARequestLeavesNothingInDoubt(t *testing.T) {
+func TestCallThatSentNoRequestIsRetryable(t *testing.T) {
 	t.Parallel()
 	for name, attempt := range map[string]func(*callHarness){
 		"error": func(h *callHarness) { dedupetest.RunHandler(h.t.Context(), h.claim(), returning(errors.New("no"))) },
@@ -132,7 +132,7 @@ func TestCallWithoutARequestLeavesNothingInDoubt(t *testing.T) {
 
 // After a slow claim, the step must renew the lease. Otherwise the lease could expire during the provider request and
 // leave the outcome unknown.
-func TestCallAfterASlowClaimGetsAWholeLease(t *testing.T) {
+func TestCallRenewsLeaseAfterSlowClaim(t *testing.T) {
 	t.Parallel()
 	withCall(t, dedupetest.RecoveryWithoutLookups(), func(h *callHarness) {
 		op := h.claim()

@@ -100,7 +100,7 @@ func TestRetryWithNewKey(t *testing.T) {
 
 // If the first step took effect and the second was rejected, the first must keep its downstream key, because a new key
 // would allow its side effect to be repeated.
-func TestKeysStayAfterAPartialEffect(t *testing.T) {
+func TestCompletedStepKeepsItsKeyWhenLaterStepFails(t *testing.T) {
 	t.Parallel()
 	no := errors.New("no")
 	for _, herr := range []error{dedupe.Permanent(no), dedupe.NotCommitted(no)} {
@@ -122,7 +122,7 @@ func TestKeysStayAfterAPartialEffect(t *testing.T) {
 
 // A provider may cache a rejection under its idempotency key. If every attempt was rejected, a retry allowed by an
 // operator therefore uses a new downstream key.
-func TestAllowRetryAfterAttemptsWithoutEffectGivesANewKey(t *testing.T) {
+func TestAllowRetryUsesNewKeyIfNoAttemptTookEffect(t *testing.T) {
 	t.Parallel()
 	rejected := dedupe.NotCommitted(errors.New("the balance is too low"))
 	for mode, recovery := range byMode {

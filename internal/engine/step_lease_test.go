@@ -157,7 +157,7 @@ func TestStepSendsRequestsOnlyDuringItsLease(t *testing.T) {
 	}
 }
 
-func TestNoRequestLeavesAfterTheLeaseHoweverItIsMade(t *testing.T) {
+func TestNoRequestIsSentAfterLeaseExpires(t *testing.T) {
 	t.Parallel()
 	for name, effect := range map[string]func(context.Context, *testing.T, *pipeBank) error{
 		"the client ignores cancellation": func(ctx context.Context, _ *testing.T, b *pipeBank) error {
@@ -189,7 +189,7 @@ func TestNoRequestLeavesAfterTheLeaseHoweverItIsMade(t *testing.T) {
 	}
 }
 
-func TestEndOfTheLeaseHidesNoEarlierRequest(t *testing.T) {
+func TestLeaseExpiryDoesNotHideEarlierRequest(t *testing.T) {
 	t.Parallel()
 	for want, retries := range map[dedupe.State]bool{dedupe.StateCompleted: false, dedupe.StateUnknown: true} {
 		onEachConnection(t, string(want), func(t *testing.T, b *pipeBank) {
@@ -209,7 +209,7 @@ func TestEndOfTheLeaseHidesNoEarlierRequest(t *testing.T) {
 	}
 }
 
-func TestEndOfTheLeaseSparesASharedHTTP2Connection(t *testing.T) {
+func TestLeaseExpiryKeepsSharedHTTP2ConnectionOpen(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newPipeBank(t, 2)

@@ -32,7 +32,7 @@ func completeStep(ctx context.Context, op *engine.Operation, name string) (key s
 
 var errNotNow = dedupe.NotCommitted(errors.New("not now"))
 
-func TestStartStepIsTheSameStepAgain(t *testing.T) {
+func TestRetriedStepReusesItsKeyAndRecord(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["marked"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
 		inHandler(t, client, func(ctx context.Context, op *dedupe.Operation) error {
@@ -52,7 +52,7 @@ func TestStartStepIsTheSameStepAgain(t *testing.T) {
 }
 
 // A step does not run if the lease can no longer be trusted by the time the store responds.
-func TestStartStepNeedsTheLease(t *testing.T) {
+func TestStartStepRequiresValidLease(t *testing.T) {
 	t.Parallel()
 	for name, cut := range map[string]func(ln *faultyStore){
 		"lease expires before the call": func(ln *faultyStore) {
@@ -82,7 +82,7 @@ func TestStartStepNeedsTheLease(t *testing.T) {
 	}
 }
 
-func TestStartStepInRerunCostsNoCall(t *testing.T) {
+func TestStartStepMakesNoStoreCallInRerunMode(t *testing.T) {
 	t.Parallel()
 	for wait, want := range map[time.Duration]error{0: nil, 55 * time.Second: dedupe.ErrLeaseExpired} {
 		bubble(t, byMode["rerun"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
@@ -111,7 +111,7 @@ func TestStartStepRejectsBadNames(t *testing.T) {
 
 // When a step fails without a side effect, the next write to the record marks it as not started. Running the step again
 // marks it as started.
-func TestStepThatWasNotStarted(t *testing.T) {
+func TestNotCommittedStepDoesNotMakeOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	boom := errors.New("boom")
 	for name, c := range map[string]struct {
@@ -179,7 +179,7 @@ func TestOperationIsSafeForConcurrentUse(t *testing.T) {
 }
 
 // A goroutine that outlives its handler must not be able to start a step.
-func TestStartStepAfterTheRun(t *testing.T) {
+func TestStartStepFailsAfterHandlerReturns(t *testing.T) {
 	t.Parallel()
 	for mode, recovery := range byMode {
 		bubble(t, recovery, dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
@@ -195,7 +195,7 @@ func TestStartStepAfterTheRun(t *testing.T) {
 
 // The write that starts a step may be applied even though it returns an error. The step does not run in that case, so
 // it must not be left in doubt, and any earlier step must remain completed.
-func TestFailedStartStepClosesOnlyAStepRecordThatItAdded(t *testing.T) {
+func TestFailedStartStepIsRetryableAndKeepsEarlierSteps(t *testing.T) {
 	t.Parallel()
 	for _, earlier := range []bool{false, true} {
 		for _, f := range []fault{loseResponse, loseRequest} {
@@ -218,7 +218,7 @@ func TestFailedStartStepClosesOnlyAStepRecordThatItAdded(t *testing.T) {
 	}
 }
 
-func TestStepOutlastsAnUnavailableStoreAndStartsWithAFreshLease(t *testing.T) {
+func TestStepWaitsOutStoreOutageAndStartsWithFreshLease(t *testing.T) {
 	t.Parallel()
 	for _, f := range []fault{loseResponse, loseRequest} {
 		bubble(t, byMode["marked"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
@@ -235,7 +235,7 @@ func TestStepOutlastsAnUnavailableStoreAndStartsWithAFreshLease(t *testing.T) {
 	}
 }
 
-func TestStoreOutageBeforeAStepCostsNoAttempt(t *testing.T) {
+func TestStoreOutageBeforeStepDoesNotCountAsAttempt(t *testing.T) {
 	t.Parallel()
 	bubble(t, byMode["marked"], dedupe.Config{}, func(t *testing.T, ln *faultyStore, client *dedupe.Client) {
 		r := inHandler(t, client, func(ctx context.Context, op *dedupe.Operation) error {

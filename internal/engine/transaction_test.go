@@ -99,39 +99,39 @@ func (b *accountDB) balance(account string) int {
 	return b.accounts[account]
 }
 
-// booking implements store.Transaction for accountDB.
-type booking struct {
+// accountTx implements store.Transaction for accountDB.
+type accountTx struct {
 	db      *accountDB
 	entries []entry
 }
 
-func (b booking) CompareAndSwap(
+func (b accountTx) CompareAndSwap(
 	ctx context.Context, key dedupe.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
 	return b.db.SwapWith(ctx, key, expect, next, b.entries)
 }
 
-func (booking) Discard(context.Context) {}
+func (accountTx) Discard(context.Context) {}
 
-// together adds e to the transaction that completes op. It mimics the helper that a store package provides to handlers.
-func together(op *dedupe.Operation, e entry) error {
+// addToTx adds e to the transaction that completes op. It mimics the helper that a store package provides to handlers.
+func addToTx(op *dedupe.Operation, e entry) error {
 	return op.CompleteWith(func(store store.Store, sofar store.Transaction) (store.Transaction, error) {
 		b, ok := store.(*accountDB)
 		if !ok {
 			return nil, dedupe.ErrMisconfigured
 		}
-		earlier, _ := sofar.(booking)
-		return booking{b, append(earlier.entries, e)}, nil
+		earlier, _ := sofar.(accountTx)
+		return accountTx{b, append(earlier.entries, e)}, nil
 	})
 }
 
-var byTransaction = dedupe.Config{Transactional: true}
+var txConfig = dedupe.Config{Transactional: true}
 
-// posting returns a handler that credits each account in the transaction that completes the operation.
-func posting(accounts ...string) dedupetest.Handler {
+// credit returns a handler that credits each account in the transaction that completes the operation.
+func credit(accounts ...string) dedupetest.Handler {
 	return func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 		for _, a := range accounts {
-			if err := together(op, entry{a}); err != nil {
+			if err := addToTx(op, entry{a}); err != nil {
 				return dedupe.Result{}, err
 			}
 		}
@@ -143,7 +143,7 @@ func withAccountDB(t *testing.T, f func(t *testing.T, b *accountDB, client *dedu
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		b := newAccountDB()
-		f(t, b, newClient(t, b, dedupe.AtLeastOnce(), byTransaction))
+		f(t, b, newClient(t, b, dedupe.AtLeastOnce(), txConfig))
 	})
 }
 
@@ -169,7 +169,7 @@ func TestTxCommitsOnce(t *testing.T) {
 			withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
 				op := claim(t, client, bodyA).Operation
 				b.FailNext(faults...)
-				s := dedupetest.RunHandler(t.Context(), op, posting("cash", "fees"))
+				s := dedupetest.RunHandler(t.Context(), op, credit("cash", "fees"))
 				_ = b.ApplyDelayedWrites()
 				if s.Err != nil || s.State != store.StateCompleted || b.Get(key).State != store.StateCompleted {
 					t.Errorf("got %v, %v, want completed", s.State, s.Err)
@@ -187,14 +187,14 @@ func TestTxCommitsOnce(t *testing.T) {
 
 // If the commit response is lost and the record then has a different owner, the transaction may still have committed.
 // The run is reported as lost, and the engine neither releases the claim nor repeats the transaction.
-func TestTxLostToAnotherIsNoRelease(t *testing.T) {
+func TestTxDoesNotReleaseClaimAfterOwnerChanges(t *testing.T) {
 	t.Parallel()
 	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
 		op := claim(t, client, bodyA).Operation
 		b.FailNext(loseResponse)
 		b.BeforeWrite = func(store.Record) {}
 		done := make(chan engine.RunResult)
-		go func() { done <- dedupetest.RunHandler(t.Context(), op, posting("cash")) }()
+		go func() { done <- dedupetest.RunHandler(t.Context(), op, credit("cash")) }()
 		// Change the record's owner before the engine retries, as if an operator had corrected the result.
 		for b.Get(key).State != store.StateCompleted {
 			time.Sleep(time.Millisecond)
@@ -211,16 +211,16 @@ func TestTxLostToAnotherIsNoRelease(t *testing.T) {
 }
 
 // A worker whose claim was taken over cannot commit, so the transaction is applied exactly once regardless of timing.
-func TestTxAfterATakeover(t *testing.T) {
+func TestTxDoesNotCommitAfterTakeover(t *testing.T) {
 	t.Parallel()
 	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
 		late := claim(t, client, bodyA).Operation
 		time.Sleep(2 * time.Minute)
-		s := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation, posting("cash"))
+		s := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation, credit("cash"))
 		if s.State != store.StateCompleted || s.Record.MayHaveUnrecordedEffect() {
 			t.Fatalf("got %v, want completed", s.State)
 		}
-		first := dedupetest.RunHandler(t.Context(), late, posting("cash"))
+		first := dedupetest.RunHandler(t.Context(), late, credit("cash"))
 		if first.State == store.StateCompleted || b.balance("cash") != 1 {
 			t.Errorf("late worker: got %v and balance %d, want no second commit", first.State, b.balance("cash"))
 		}
@@ -229,7 +229,7 @@ func TestTxAfterATakeover(t *testing.T) {
 
 // An interrupted transactional attempt cannot have taken effect, so a later Permanent error can safely fail the
 // operation.
-func TestTxLeavesNothingInDoubt(t *testing.T) {
+func TestInterruptedTxDoesNotMakeOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	for _, transactional := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -251,7 +251,7 @@ func TestTxLeavesNothingInDoubt(t *testing.T) {
 
 func TestTransactionalRejectsAStepBeforeItsEffect(t *testing.T) {
 	t.Parallel()
-	client := newClient(t, newAccountDB(), dedupe.AtLeastOnce(), byTransaction)
+	client := newClient(t, newAccountDB(), dedupe.AtLeastOnce(), txConfig)
 	s := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation,
 		func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 			_, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
@@ -261,39 +261,39 @@ func TestTransactionalRejectsAStepBeforeItsEffect(t *testing.T) {
 			if !errors.Is(err, dedupe.ErrMisconfigured) {
 				t.Errorf("got %v, want %v", err, dedupe.ErrMisconfigured)
 			}
-			return dedupe.Result{}, together(op, entry{"cash"}) // Ignoring err must not complete the operation.
+			return dedupe.Result{}, addToTx(op, entry{"cash"}) // Ignoring err must not complete the operation.
 		})
 	if s.State != store.StateRetryable {
 		t.Errorf("got %v, want retryable", s.State)
 	}
 }
 
-func TestTxNeedsAStoreThatCan(t *testing.T) {
+func TestTxRequiresCompatibleStoreAndRecovery(t *testing.T) {
 	t.Parallel()
 	try := func(client *dedupe.Client) (err error) {
 		dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation,
 			func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-				err = together(op, entry{"cash"})
+				err = addToTx(op, entry{"cash"})
 				return dedupe.Result{}, err
 			})
 		return err
 	}
-	if err := try(newClient(t, newMapStore(), dedupe.AtLeastOnce(), byTransaction)); !errors.Is(err,
+	if err := try(newClient(t, newMapStore(), dedupe.AtLeastOnce(), txConfig)); !errors.Is(err,
 		dedupe.ErrMisconfigured) {
 		t.Errorf("got %v, want ErrMisconfigured for a store without transactions", err)
 	}
-	eng := dedupetest.EngineOf(newClient(t, newAccountDB(), dedupe.AtLeastOnce(), byTransaction))
+	eng := dedupetest.EngineOf(newClient(t, newAccountDB(), dedupe.AtLeastOnce(), txConfig))
 	if _, err := eng.WithRecovery(engine.RecoveryPolicyOf(dedupe.AtMostOnce())); err == nil {
 		t.Error("Transactional with AtMostOnce was accepted, want an error")
 	}
 }
 
 // A rejected transaction writes nothing. The operation is retried unless the handler specifies otherwise.
-func TestTxRejected(t *testing.T) {
+func TestRejectedTxWritesNothingAndIsRetryable(t *testing.T) {
 	t.Parallel()
 	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
 		b.closed["fees"] = true
-		s := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation, posting("cash", "fees"))
+		s := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation, credit("cash", "fees"))
 		rec := b.Get(key)
 		if s.State != store.StateRetryable || s.Event != "release" ||
 			!errors.Is(s.HandlerErr, store.ErrRejected) || rec.MayHaveUnrecordedEffect() {
@@ -304,14 +304,14 @@ func TestTxRejected(t *testing.T) {
 			t.Fatalf("the rejected transaction was partially applied or retried (%d commit attempts)", b.commits)
 		}
 		b.closed["fees"] = false
-		s = dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation, posting("cash", "fees"))
+		s = dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation, credit("cash", "fees"))
 		if s.State != store.StateCompleted || b.balance("cash") != 1 {
 			t.Errorf("got %v and balance %d, want completed and 1", s.State, b.balance("cash"))
 		}
 	})
 }
 
-func TestTxRejectedPermanently(t *testing.T) {
+func TestOnRejectedCanFailOperationPermanently(t *testing.T) {
 	t.Parallel()
 	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
 		b.closed["cash"] = true
@@ -320,7 +320,7 @@ func TestTxRejectedPermanently(t *testing.T) {
 				op.OnRejected(func(err error) error {
 					return dedupe.Permanent(fmt.Errorf("the account is closed: %w", err))
 				})
-				return posting("cash")(ctx, op)
+				return credit("cash")(ctx, op)
 			})
 		if s.State != store.StateFailed || s.Event != "fail" || b.Get(key).State != store.StateFailed {
 			t.Errorf("got %v after event %s, want failed", s.State, s.Event)
@@ -329,7 +329,7 @@ func TestTxRejectedPermanently(t *testing.T) {
 }
 
 // An OnRejected callback that returns nil or panics must not make a rejected transaction look successful.
-func TestTxRejectedIsNeverDone(t *testing.T) {
+func TestRejectedTxIsNeverReportedAsCompleted(t *testing.T) {
 	t.Parallel()
 	for name, f := range map[string]func(error) error{
 		"nil":    func(error) error { return nil },
@@ -342,7 +342,7 @@ func TestTxRejectedIsNeverDone(t *testing.T) {
 				s := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation,
 					func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
 						op.OnRejected(f)
-						return posting("cash")(ctx, op)
+						return credit("cash")(ctx, op)
 					})
 				if s.State != store.StateRetryable || !errors.Is(s.HandlerErr, store.ErrRejected) {
 					t.Errorf("got %v, %v; want retryable", s.State, s.HandlerErr)
@@ -354,7 +354,7 @@ func TestTxRejectedIsNeverDone(t *testing.T) {
 
 // The first commit request is delayed and succeeds after its retry has been rejected. When the engine tries to release
 // the claim, it finds the operation completed and leaves it that way.
-func TestTxLandsAfterARejection(t *testing.T) {
+func TestDelayedTxCompletesAfterItsRetryIsRejected(t *testing.T) {
 	t.Parallel()
 	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
 		b.BeforeWrite = func(next store.Record) {
@@ -368,7 +368,7 @@ func TestTxLandsAfterARejection(t *testing.T) {
 		op := claim(t, client, bodyA).Operation
 		b.closed["cash"] = true
 		b.FailNext(delayed)
-		s := dedupetest.RunHandler(t.Context(), op, posting("cash"))
+		s := dedupetest.RunHandler(t.Context(), op, credit("cash"))
 		if s.State != store.StateCompleted || s.HandlerErr != nil || s.Event != "complete" {
 			t.Errorf("got %v after event %s, %v; want completed", s.State, s.Event, s.HandlerErr)
 		}
@@ -379,13 +379,13 @@ func TestTxLandsAfterARejection(t *testing.T) {
 }
 
 // A configuration error is retried for one lease duration, because a table may be created just after the workers start.
-func TestTxWaitsForTheConfiguration(t *testing.T) {
+func TestTxIsRetriedUntilConfigurationIsFixed(t *testing.T) {
 	t.Parallel()
 	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
 		op := claim(t, client, bodyA).Operation
 		b.misconfig = dedupe.ErrMisconfigured
 		done := make(chan engine.RunResult)
-		go func() { done <- dedupetest.RunHandler(t.Context(), op, posting("cash")) }()
+		go func() { done <- dedupetest.RunHandler(t.Context(), op, credit("cash")) }()
 		time.Sleep(50 * time.Second)
 		b.mu.Lock()
 		b.misconfig = nil
@@ -399,14 +399,14 @@ func TestTxWaitsForTheConfiguration(t *testing.T) {
 
 // A missing application table must not block handlers forever. After one lease duration, the transaction is treated as
 // rejected, provided that the record itself can be written.
-func TestTxWhoseConfigurationNeverComes(t *testing.T) {
+func TestTxIsRejectedIfConfigurationErrorPersists(t *testing.T) {
 	t.Parallel()
 	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
 		b.misconfig = fmt.Errorf("no table: %w", dedupe.ErrMisconfigured)
 		var observed []error
 		began := time.Now()
 		op := claim(t, client, bodyA).Operation
-		s := dedupetest.RunHandlerWithOptions(t.Context(), op, posting("cash"),
+		s := dedupetest.RunHandlerWithOptions(t.Context(), op, credit("cash"),
 			engine.FinishOptions{OnWriteError: func(err error) { observed = append(observed, err) }})
 		if s.State != store.StateRetryable || !errors.Is(s.HandlerErr, store.ErrRejected) ||
 			!errors.Is(s.HandlerErr, dedupe.ErrMisconfigured) || s.Record.MayHaveUnrecordedEffect() {
@@ -422,7 +422,7 @@ func TestTxWhoseConfigurationNeverComes(t *testing.T) {
 }
 
 // While the store is down, the transaction's outcome is unknown, so the retries continue.
-func TestTxIsNotRejectedByAnOutage(t *testing.T) {
+func TestTxIsRetriedThroughoutStoreOutage(t *testing.T) {
 	t.Parallel()
 	withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
 		op := claim(t, client, bodyA).Operation
@@ -436,26 +436,26 @@ func TestTxIsNotRejectedByAnOutage(t *testing.T) {
 			b.mu.Unlock()
 			b.SetPersistentFault(noFault)
 		})
-		s := dedupetest.RunHandler(t.Context(), op, posting("cash"))
+		s := dedupetest.RunHandler(t.Context(), op, credit("cash"))
 		if s.State != store.StateCompleted || b.balance("cash") != 1 {
 			t.Errorf("got %v, %v, balance %d; want completed after the outage", s.State, s.Err, b.balance("cash"))
 		}
 	})
 }
 
-// openTx is a transaction that records which of its methods are called.
-type openTx struct {
+// recordingTx is a transaction that records which of its methods are called.
+type recordingTx struct {
 	store store.Store
 	err   error
 	calls string
 }
 
-func (tx *openTx) join(store store.Store, _ store.Transaction) (store.Transaction, error) {
+func (tx *recordingTx) join(store store.Store, _ store.Transaction) (store.Transaction, error) {
 	tx.store = store
 	return tx, nil
 }
 
-func (tx *openTx) CompareAndSwap(
+func (tx *recordingTx) CompareAndSwap(
 	ctx context.Context, k dedupe.Key, e store.Precondition, next store.Record,
 ) (store.Record, error) {
 	tx.calls += "swap "
@@ -465,9 +465,9 @@ func (tx *openTx) CompareAndSwap(
 	return tx.store.CompareAndSwap(ctx, k, e, next)
 }
 
-func (tx *openTx) Discard(context.Context) { tx.calls += "discard" }
+func (tx *recordingTx) Discard(context.Context) { tx.calls += "discard" }
 
-func TestEveryEndOfARunDiscardsTheTransactionOnce(t *testing.T) {
+func TestTxIsDiscardedOnceRegardlessOfOutcome(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		then                func()
@@ -482,7 +482,7 @@ func TestEveryEndOfARunDiscardsTheTransactionOnce(t *testing.T) {
 		"Goexit":    {then: runtime.Goexit, want: "discard"},
 	} {
 		withAccountDB(t, func(t *testing.T, _ *accountDB, client *dedupe.Client) {
-			tx, op := &openTx{err: c.swapErr}, claim(t, client, bodyA).Operation
+			tx, op := &recordingTx{err: c.swapErr}, claim(t, client, bodyA).Operation
 			dedupetest.RunHandler(t.Context(), op, func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
 				err := op.CompleteInTx(tx.join)
 				if c.then != nil {

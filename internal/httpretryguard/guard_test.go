@@ -47,7 +47,7 @@ func send(ctx context.Context, host string) bool {
 	return !c.closed
 }
 
-func TestHostDecidesWhetherASecondRequestLeaves(t *testing.T) {
+func TestSecondRequestIsBlockedBasedOnHost(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		first, second string
@@ -74,7 +74,7 @@ func TestHostDecidesWhetherASecondRequestLeaves(t *testing.T) {
 	}
 }
 
-func TestContextEndsBeforeASecondRequestGetsItsConnection(t *testing.T) {
+func TestContextIsCanceledBeforeSecondRequestConnects(t *testing.T) {
 	t.Parallel()
 	ctx, _ := httpretryguard.WithGuard(t.Context(), &lease{}, true)
 	first := connect(ctx, "bank.test:443")
@@ -91,7 +91,7 @@ func TestContextEndsBeforeASecondRequestGetsItsConnection(t *testing.T) {
 
 // The trace hooks don't identify which request is writing its header, so the guard must close every connection that the
 // duplicate request might be using, not just the most recent one.
-func TestConcurrentRequestsLoseEachConnectionThatMayBeTheSecond(t *testing.T) {
+func TestConcurrentRequestsToSameHostCloseBothConnections(t *testing.T) {
 	t.Parallel()
 	ctx, _ := httpretryguard.WithGuard(t.Context(), &lease{}, true)
 	earlier := connect(ctx, "login.test:443")
@@ -105,7 +105,7 @@ func TestConcurrentRequestsLoseEachConnectionThatMayBeTheSecond(t *testing.T) {
 	}
 }
 
-func TestEndedTapCountsNothingAndClosesNothing(t *testing.T) {
+func TestGuardStopsCountingAndBlockingAfterEnd(t *testing.T) {
 	t.Parallel()
 	for _, blockRetries := range []bool{true, false} {
 		ctx, guard := httpretryguard.WithGuard(t.Context(), &lease{}, blockRetries)
@@ -128,7 +128,7 @@ func TestEndedTapCountsNothingAndClosesNothing(t *testing.T) {
 
 // HTTP/2 does not write the header of a canceled request, so the guard still tracks its connection. Other steps share
 // that connection, so a later request that is allowed must not cause it to be closed.
-func TestHeaderThatMayLeaveClosesNothing(t *testing.T) {
+func TestAllowedRequestDoesNotCloseConnections(t *testing.T) {
 	t.Parallel()
 	ctx, guard := httpretryguard.WithGuard(t.Context(), &lease{}, true)
 	send(ctx, "bank.test")
@@ -142,7 +142,7 @@ func TestHeaderThatMayLeaveClosesNothing(t *testing.T) {
 	}
 }
 
-func TestEachResponseMayHaveAHundredInterimStatuses(t *testing.T) {
+func TestInterimResponsesAreLimitedTo100PerRequest(t *testing.T) {
 	t.Parallel()
 	ctx, guard := httpretryguard.WithGuard(t.Context(), &lease{}, true)
 	trace := httptrace.ContextClientTrace(ctx)
@@ -157,16 +157,16 @@ func TestEachResponseMayHaveAHundredInterimStatuses(t *testing.T) {
 	}
 }
 
-// A placeholder mimics the stub connection that quic-go passes to the trace hooks for HTTP/3.
-type placeholder struct{ net.Conn }
+// A http3Conn mimics the stub connection that quic-go passes to the trace hooks for HTTP/3.
+type http3Conn struct{ net.Conn }
 
-func (placeholder) Close() error { panic("connection operation prohibited") }
+func (http3Conn) Close() error { panic("connection operation prohibited") }
 
-func TestConnectionThatCannotBeClosedOnlyEndsTheContext(t *testing.T) {
+func TestContextIsCanceledEvenIfConnClosePanics(t *testing.T) {
 	t.Parallel()
 	ctx, _ := httpretryguard.WithGuard(t.Context(), &lease{}, true)
 	for range 2 {
-		httptrace.ContextClientTrace(ctx).GotConn(httptrace.GotConnInfo{Conn: placeholder{}})
+		httptrace.ContextClientTrace(ctx).GotConn(httptrace.GotConnInfo{Conn: http3Conn{}})
 		writeHeader(ctx, "bank.test")
 	}
 	if cause := context.Cause(ctx); !errors.Is(cause, httpretryguard.ErrBlocked) {
@@ -174,7 +174,7 @@ func TestConnectionThatCannotBeClosedOnlyEndsTheContext(t *testing.T) {
 	}
 }
 
-func TestInnerStepsStatusDoesNotCountForTheOuterStepsRequest(t *testing.T) {
+func TestFinalStatusInInnerStepLeavesOuterStepInDoubt(t *testing.T) {
 	t.Parallel()
 	ctx, outer := httpretryguard.WithGuard(t.Context(), &lease{}, true)
 	send(ctx, "bank.test")
@@ -189,7 +189,7 @@ func TestInnerStepsStatusDoesNotCountForTheOuterStepsRequest(t *testing.T) {
 }
 
 // A step may start background work that outlives both the step and its lease.
-func TestLeaseOfAnEndedStepBlocksNothing(t *testing.T) {
+func TestExpiredLeaseDoesNotBlockRequestsAfterStepEnds(t *testing.T) {
 	t.Parallel()
 	outerCtx, outer := httpretryguard.WithGuard(t.Context(), &lease{errors.New("expired")}, false)
 	innerCtx, _ := httpretryguard.WithGuard(context.WithoutCancel(outerCtx), &lease{}, false)

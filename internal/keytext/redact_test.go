@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestFieldsOfAKey(t *testing.T) {
+func TestLogAttrFormatsKeyFields(t *testing.T) {
 	t.Parallel()
 	longest := strings.Repeat("é", store.MaxKeyLength)
 	for _, c := range []struct {
@@ -36,7 +36,7 @@ func TestFieldsOfAKey(t *testing.T) {
 	}
 }
 
-func TestTextHidesTheKeyByDefault(t *testing.T) {
+func TestFormatKeyHidesRawKeyByDefault(t *testing.T) {
 	t.Parallel()
 	key := store.Key{ID: "order-17"}
 	if got, want := keytext.FormatKey(key, false), "key hash "+key.Hash(); got != want {
@@ -45,7 +45,7 @@ func TestTextHidesTheKeyByDefault(t *testing.T) {
 }
 
 // A log call that formats a key itself bypasses LogRawKeys, so it either always shows the raw key or never does.
-func TestNoLogLineNamesAKeyByHand(t *testing.T) {
+func TestLogCallsDoNotFormatKeysDirectly(t *testing.T) {
 	t.Parallel()
 	byHand := regexp.MustCompile(`\.Hash\(\)|"(\w+_)?key(_hash)?",`)
 	noLogLines := []string{

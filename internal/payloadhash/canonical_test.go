@@ -13,7 +13,7 @@ import (
 
 // Reported elsewhere: field order changed the hash.
 // https://github.com/aws-powertools/powertools-lambda-python/issues/638
-func TestMemberOrder(t *testing.T) {
+func TestMemberOrderDoesNotAffectDigest(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	wantEqual(t, d,
@@ -25,7 +25,7 @@ func TestMemberOrder(t *testing.T) {
 }
 
 // Reported elsewhere: integers above 2^53 collided. https://github.com/cyberphone/json-canonicalization/issues/20
-func TestIntegersBeyondFloat64(t *testing.T) {
+func TestNumbersBeyondFloat64PrecisionStayDistinct(t *testing.T) {
 	t.Parallel()
 	wantDistinct(t, newDigester(t, fingerprint.Config{}),
 		"9007199254740992", "9007199254740993",
@@ -37,7 +37,7 @@ func TestIntegersBeyondFloat64(t *testing.T) {
 }
 
 // Reported elsewhere: 1, 1.0 and 1e0 were three requests. https://github.com/circe/circe/issues/187
-func TestSpellingsOfOneNumber(t *testing.T) {
+func TestEquivalentNumbersHaveSameDigest(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	rows := [][]string{
@@ -61,7 +61,7 @@ func TestSpellingsOfOneNumber(t *testing.T) {
 	wantDistinct(t, d, first...)
 }
 
-func TestHugeExponentsCostNothing(t *testing.T) {
+func TestHugeExponentsAreRejected(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	wantRejected(t, d, "1e1001", "1e-1001", "1e999999999", "-1e-999999999", "1e99999999999999999999999999",
@@ -73,7 +73,7 @@ func TestHugeExponentsCostNothing(t *testing.T) {
 }
 
 // Reported elsewhere: parsers disagreed about a repeated field. https://github.com/golang/go/issues/48298
-func TestDuplicateMembers(t *testing.T) {
+func TestDuplicateMembersAreRejected(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	wantRejected(t, d,
@@ -96,7 +96,7 @@ func TestDuplicateMembers(t *testing.T) {
 }
 
 // Reported elsewhere: replacing invalid UTF-8 made different bodies collide. https://github.com/golang/go/issues/58511
-func TestInvalidUTF8(t *testing.T) {
+func TestInvalidUTF8IsRejected(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	wantRejected(t, d,
@@ -110,7 +110,7 @@ func TestInvalidUTF8(t *testing.T) {
 
 // Reported elsewhere: Unicode normalization made different strings collide.
 // https://github.com/agentrust-io/agent-manifest/pull/404
-func TestNoUnicodeNormalisation(t *testing.T) {
+func TestUnicodeIsNotNormalized(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	const composed, decomposed = "\u00e9", "e\u0301"
@@ -124,7 +124,7 @@ func TestNoUnicodeNormalisation(t *testing.T) {
 }
 
 // Reported elsewhere: Go's escaping of <, > and & changed the hash. https://github.com/elastic/cloud-on-k8s/pull/3977
-func TestEscapedAndLiteralSpellings(t *testing.T) {
+func TestEscapingDoesNotAffectDigest(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	wantEqual(t, d, `{"a<b>":"<&>"}`, `{"a\u003cb\u003E":"\u003c\u0026\u003e"}`)
@@ -138,7 +138,7 @@ func TestEscapedAndLiteralSpellings(t *testing.T) {
 	// TestVectors checks reference digests that were generated outside Go.
 }
 
-func TestOtherPayloadInAnyProcess(t *testing.T) {
+func TestDigestsAreComparableAcrossDigesters(t *testing.T) {
 	t.Parallel()
 	first := newDigester(t, fingerprint.Config{Version: "1"})
 	stored := digest(t, first, `{"amount":100}`)
@@ -151,7 +151,7 @@ func TestOtherPayloadInAnyProcess(t *testing.T) {
 	}
 }
 
-func TestVolatileMembers(t *testing.T) {
+func TestVolatileMembersAreIgnored(t *testing.T) {
 	t.Parallel()
 	const (
 		first = `{"id":1,"sent_at":"10:00","trace":{"id":"a","flags":1},"items":[{"sku":"x","updated":1},` +
@@ -174,7 +174,7 @@ func TestVolatileMembers(t *testing.T) {
 	)
 }
 
-func TestEverythingLeftOut(t *testing.T) {
+func TestEntirelyVolatileBodyIsRejected(t *testing.T) {
 	t.Parallel()
 	for _, pointer := range []string{"", "/*"} {
 		if _, err := payloadhash.New(fingerprint.Config{Volatile: []string{pointer}}); err == nil {
@@ -187,7 +187,7 @@ func TestEverythingLeftOut(t *testing.T) {
 	wantDistinct(t, d, `{}`, `[]`, `0`, `{"a":1,"list":[]}`, `{"a":1,"b":null}`, `{"items":[{}]}`)
 }
 
-func TestSelectedPartOfAnEnvelope(t *testing.T) {
+func TestSelectHashesOnlyPartOfEnvelope(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{Select: "/data/refund"})
 	wantEqual(t, d,
@@ -214,7 +214,7 @@ func TestSelectedPartOfAnEnvelope(t *testing.T) {
 	wantRejected(t, element, `{"records":[]}`, `{"records":[2,{"body":1}]}`)
 }
 
-func TestCorrectedPayloadIsAnotherRequest(t *testing.T) {
+func TestCorrectedPayloadHasDifferentDigest(t *testing.T) {
 	t.Parallel()
 	wantDistinct(t, newDigester(t, fingerprint.Config{}),
 		`{"iban":"DE00","amount":5}`, `{"iban":"DE01","amount":5}`,
@@ -222,7 +222,7 @@ func TestCorrectedPayloadIsAnotherRequest(t *testing.T) {
 }
 
 // Reported elsewhere: data after the first JSON value was ignored. https://github.com/soulteary/ssh-config/pull/70
-func TestTrailingDataAndOtherFormats(t *testing.T) {
+func TestDigestRejectsTrailingDataAndNonJSON(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	notJSON := []string{
@@ -235,7 +235,7 @@ func TestTrailingDataAndOtherFormats(t *testing.T) {
 	wantDistinctBodies(t, d, append(notJSON, `{"a":1}`, "")...)
 }
 
-func TestNilEmptyAndNull(t *testing.T) {
+func TestNilEmptyAndNullBodiesAreDistinct(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	seen := map[string]bool{}
@@ -251,7 +251,7 @@ func TestNilEmptyAndNull(t *testing.T) {
 	}
 }
 
-func TestIgnoredPartMayHoldNamesThatDifferInCase(t *testing.T) {
+func TestNamesDifferingInCaseAreAllowedInIgnoredParts(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{Select: "/data", Volatile: []string{"/data/labels"}})
 	for body, accepted := range map[string]bool{
@@ -308,7 +308,7 @@ func TestLimits_Size(t *testing.T) {
 	wantDistinctBodies(t, d, largest, largest+" ", largest+"\n")
 }
 
-func TestError_Offset(t *testing.T) {
+func TestMalformedBodyErrorReportsOffsetAndReason(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	for body, want := range map[string]payloadhash.MalformedBodyError{
@@ -336,7 +336,7 @@ func TestError_Offset(t *testing.T) {
 
 // These inputs would make the test time out if the parser repeated its work for each nesting level, duplicate or
 // member.
-func TestLimits_HostileShapes(t *testing.T) {
+func TestLimits_PathologicalInputs(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{Volatile: []string{"/*/*/*/*/x", "/a/*/a/*/y"}})

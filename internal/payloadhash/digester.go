@@ -168,7 +168,7 @@ func compileConfig(c fingerprint.Config, where string) (*compiledConfig, error) 
 	report("Select", err)
 	var volatile *jsonPointerNode
 	for i, pointer := range c.Volatile {
-		tokens, err := parseVolatilePointers(pointer, selected)
+		tokens, err := parseVolatilePointer(pointer, selected)
 		report(fmt.Sprintf("Volatile[%d]", i), err)
 		volatile = volatile.insert(tokens)
 	}

@@ -17,7 +17,7 @@ import (
 
 var secret = []byte("0123456789abcdef")
 
-func TestEveryFieldCounts(t *testing.T) {
+func TestEveryRequestFieldAffectsDigest(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{})
 	// Moving a character from one field to the next must change the digest.
@@ -52,7 +52,7 @@ func TestEveryFieldCounts(t *testing.T) {
 	}
 }
 
-func TestScheme(t *testing.T) {
+func TestDigestIsPrefixedWithScheme(t *testing.T) {
 	t.Parallel()
 	for want, cfg := range map[string]fingerprint.Config{
 		`1j`:                 {},
@@ -104,7 +104,7 @@ func TestChangedRulesChangeTheScheme(t *testing.T) {
 	}
 }
 
-func TestPreviousRules(t *testing.T) {
+func TestDigestsFromPreviousRulesAreRecognized(t *testing.T) {
 	t.Parallel()
 	oldest := fingerprint.Config{Version: "1"}
 	older := fingerprint.Config{Version: "2", Volatile: []string{"/sent_at"}, Previous: []fingerprint.Config{oldest}}
@@ -124,7 +124,7 @@ func TestPreviousRules(t *testing.T) {
 	}
 }
 
-func TestFirstVolatileNeedsNoPrevious(t *testing.T) {
+func TestAddingFirstVolatileFieldDoesNotRequirePrevious(t *testing.T) {
 	t.Parallel()
 	const first, resent = `{"order":{"amount":1,"sent_at":2}}`, `{"order":{"amount":1,"sent_at":3}}`
 	for _, cfg := range []fingerprint.Config{{}, {Select: "/order", Secret: secret, Version: "1"}} {
@@ -139,7 +139,7 @@ func TestFirstVolatileNeedsNoPrevious(t *testing.T) {
 	}
 }
 
-func TestDigestAs_UnknownScheme(t *testing.T) {
+func TestDigestWithSchemeRejectsUnknownScheme(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{Version: "2"})
 	for _, stored := range []string{
@@ -157,7 +157,7 @@ func TestDigestAs_UnknownScheme(t *testing.T) {
 	}
 }
 
-func TestNew_JoinsProblems(t *testing.T) {
+func TestNewReportsAllConfigErrors(t *testing.T) {
 	t.Parallel()
 	_, err := payloadhash.New(fingerprint.Config{
 		Volatile: []string{"/ok", "no slash", "/a~2", "/a~", ""},
@@ -192,7 +192,7 @@ func TestNew_JoinsProblems(t *testing.T) {
 	}
 }
 
-func TestDigester_KeepsNoSlice(t *testing.T) {
+func TestDigesterDoesNotRetainConfigSlices(t *testing.T) {
 	t.Parallel()
 	key, volatile := []byte("0123456789abcdef"), []string{"/t"}
 	d := newDigester(t, fingerprint.Config{Secret: key, Volatile: volatile})
@@ -222,7 +222,7 @@ func TestDigester_ConcurrentUse(t *testing.T) {
 	wg.Wait()
 }
 
-func TestNothingSecretIsShown(t *testing.T) {
+func TestSecretAndBodyAreNeverPrinted(t *testing.T) {
 	t.Parallel()
 	d := newDigester(t, fingerprint.Config{Secret: []byte("TOPSECRETTOPSECRET"), Volatile: []string{"/a"}})
 	cfg := fingerprint.Config{Secret: []byte("TOPSECRETTOPSECRET"), Version: "v"}
@@ -355,7 +355,7 @@ func TestVectors(t *testing.T) {
 }
 
 // The rejected vectors cover ambiguous JSON, the limits, and bodies that Volatile or Select cannot use.
-func TestRejectedJSONIsComparedByItsBytesUnlessRulesNameMembers(t *testing.T) {
+func TestRejectedJSONIsHashedAsBytesUnlessSelectOrVolatileIsSet(t *testing.T) {
 	t.Parallel()
 	_, rejected := readVectors(t)
 	for _, v := range rejected {
@@ -373,7 +373,7 @@ func TestRejectedJSONIsComparedByItsBytesUnlessRulesNameMembers(t *testing.T) {
 	}
 }
 
-func TestDigestOfBytesFollowsSecretVersionAndPrevious(t *testing.T) {
+func TestRawDigestHonorsSecretVersionAndPrevious(t *testing.T) {
 	t.Parallel()
 	old := fingerprint.Config{Secret: secret, Version: "1"}
 	stored, err := newDigester(t, old).DigestAnyBody(request("text"))

@@ -25,11 +25,11 @@ func FuzzCanonical(f *testing.F) {
 		if len(body) == 0 || len(body) > 4096 {
 			t.Skip() // An empty body is not JSON, and the oracle is too slow for large ones.
 		}
-		agree(t, d, body)
+		checkAgainstOracle(t, d, body)
 	})
 }
 
-func agree(t *testing.T, d *payloadhash.Digester, body []byte) {
+func checkAgainstOracle(t *testing.T, d *payloadhash.Digester, body []byte) {
 	t.Helper()
 	before := string(body)
 	got, err := d.Canonical(body)
@@ -63,19 +63,19 @@ func FuzzPointers(f *testing.F) {
 	f.Add([]byte(`{"a":[{"b":1},{"b":2,"c":[]}]}`), "/a/*/b", "/a/0", "/a")
 	f.Fuzz(func(t *testing.T, body []byte, first, second, selected string) {
 		if len(body) > 0 && len(body) <= 4096 {
-			agreePointers(t, body, selected, first, second)
+			checkPointersAgainstOracle(t, body, selected, first, second)
 		}
 	})
 }
 
-func agreePointers(t *testing.T, body []byte, selected string, volatile ...string) {
+func checkPointersAgainstOracle(t *testing.T, body []byte, selected string, volatile ...string) {
 	t.Helper()
 	d, err := payloadhash.New(fingerprint.Config{Volatile: volatile, Select: selected})
 	if err != nil {
 		return
 	}
 	got, err := d.Canonical(body)
-	want, wantErr := oracleCut(body, selected, volatile...)
+	want, wantErr := oracleWithPointers(body, selected, volatile...)
 	if (err == nil) != (wantErr == nil) || string(got) != want {
 		t.Fatalf("Canonical(%q) with Volatile %q and Select %q = %q, %v; the oracle returned %q, %v",
 			body, volatile, selected, got, err, want, wantErr)
@@ -94,8 +94,8 @@ func TestOracle_RandomDocuments(t *testing.T) {
 			body = mutate(rng, body)
 		}
 		if len(body) > 0 {
-			agree(t, d, body)
-			agreePointers(t, body, randomPointer(rng, 2), randomPointer(rng, 3), randomPointer(rng, 3))
+			checkAgainstOracle(t, d, body)
+			checkPointersAgainstOracle(t, body, randomPointer(rng, 2), randomPointer(rng, 3), randomPointer(rng, 3))
 		}
 	}
 }

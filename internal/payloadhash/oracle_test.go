@@ -173,9 +173,9 @@ func surrogate(body string, at []int) rune {
 	return rune(unit)
 }
 
-// oracleCut is like oracle, but first applies Select and Volatile to the decoded body. The pointers must already have
+// oracleWithPointers is like oracle, but first applies Select and Volatile to the decoded body. The pointers must already have
 // been validated by New.
-func oracleCut(body []byte, selected string, volatile ...string) (string, error) {
+func oracleWithPointers(body []byte, selected string, volatile ...string) (string, error) {
 	if _, err := oracleBy(body, fuzzDepth, func(a, b string) bool { return a == b }); err != nil {
 		return "", err
 	}
@@ -191,7 +191,7 @@ func oracleCut(body []byte, selected string, volatile ...string) (string, error)
 	}
 	for _, token := range oracleTokens(selected) {
 		inner, ok := oracleChildren(tree)[token]
-		if !ok || oracleAlike(oracleChildren(tree), oracleChildren(tree)) {
+		if !ok || hasCaseConflict(oracleChildren(tree), oracleChildren(tree)) {
 			return "", errors.New("selected member is missing or ambiguous")
 		}
 		tree, pointers = inner, oracleBelow(pointers, token)
@@ -255,7 +255,7 @@ func oraclePrune(value any, pointers [][]string) (pruned any, kept int, cut bool
 		left[name] = inner
 		kept, cut = kept+n, cut || c
 	}
-	if oracleAlike(left, children) {
+	if hasCaseConflict(left, children) {
 		return func() {}, kept, cut // A func makes json.Marshal fail, which rejects the body.
 	}
 	list, ok := value.([]any)
@@ -280,8 +280,8 @@ func oracleEndsIn(pointers [][]string) bool {
 	return false
 }
 
-// oracleAlike reports whether a kept name differs from another name only in case.
-func oracleAlike(kept, all map[string]any) bool {
+// hasCaseConflict reports whether a kept name differs from another name only in case.
+func hasCaseConflict(kept, all map[string]any) bool {
 	for name := range kept {
 		for other := range all {
 			if name != other && strings.EqualFold(name, other) {

@@ -75,9 +75,9 @@ func parseSelectPointer(pointer string) ([]string, error) {
 	return tokens, err
 }
 
-// parseVolatilePointers splits a Volatile pointer into tokens. It rejects a pointer that would exclude everything or
+// parseVolatilePointer splits a Volatile pointer into tokens. It rejects a pointer that would exclude everything or
 // that points outside the selected part of the body.
-func parseVolatilePointers(pointer string, selected []string) ([]string, error) {
+func parseVolatilePointer(pointer string, selected []string) ([]string, error) {
 	tokens, err := jsondecode.ParsePointer(pointer)
 	if err != nil {
 		return nil, err

@@ -8,7 +8,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestEachTimeIsWrittenByTheClockThatMakesItSafe(t *testing.T) {
+func TestEachTimestampUsesTheSaferClock(t *testing.T) {
 	t.Parallel()
 	r := startState{}.rules()
 	r.ClockGap = time.Hour

@@ -28,7 +28,7 @@ func rareTransitions() []string {
 	}
 }
 
-func TestDiagramAndRareTransitionsAreExactlyTheRealOnes(t *testing.T) {
+func TestDocumentedTransitionsMatchActualTransitions(t *testing.T) {
 	t.Parallel()
 	documented, actual := documentedTransitions(t), actualTransitions()
 	for transition, example := range actual {

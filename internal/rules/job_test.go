@@ -41,7 +41,7 @@ func failedAttempts(claim rules.Claim, n int) (events []rules.Event) {
 	return events
 }
 
-func TestOnlyAJobThatNothingElseHasRunIsUnlistedAndExpires(t *testing.T) {
+func TestOnlyRepeatableJobsExpireWithoutNeedingAttention(t *testing.T) {
 	t.Parallel()
 	job, payment := failedAttempts(jobClaim("m1"), 1), failedAttempts(paymentClaim(), 1)
 	outage := rules.ReleaseClaim{Owner: "own", Cause: rules.CauseNotCommitted, Unavailable: true}
@@ -72,7 +72,7 @@ func TestOnlyAJobThatNothingElseHasRunIsUnlistedAndExpires(t *testing.T) {
 	}
 }
 
-func TestPermanentErrorOfAJobStopsOnlyItsOwnMessage(t *testing.T) {
+func TestPermanentJobErrorBlocksOnlyItsOwnMessage(t *testing.T) {
 	t.Parallel()
 	failure := rules.FailPermanently{Owner: "own", MessageID: "m1"}
 	for id, want := range map[string]outcome.Outcome{"m1": outcome.Exhausted, "redriven": outcome.Claimed} {
@@ -82,7 +82,7 @@ func TestPermanentErrorOfAJobStopsOnlyItsOwnMessage(t *testing.T) {
 	}
 }
 
-func TestUnlimitedAttemptsAreOnlyForAJobThatNothingElseHasRun(t *testing.T) {
+func TestUnlimitedAttemptsApplyOnlyIfEveryAttemptWasAJob(t *testing.T) {
 	t.Parallel()
 	limits := startState{}.rules()
 	limits.UnlimitedJobAttempts = true

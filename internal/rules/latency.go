@@ -76,9 +76,9 @@ func (m *stateMachine) rejectUntilSearchable() Decision {
 	return d
 }
 
-// overtakesSearch reports whether e is an operator's decision that would rule out a side effect before a search at the
+// rulesOutEffectTooEarly reports whether e is an operator's decision that would rule out a side effect before a search at the
 // provider can confirm that there was none.
-func (m *stateMachine) overtakesSearch(e Resolve) bool {
+func (m *stateMachine) rulesOutEffectTooEarly(e Resolve) bool {
 	deniesEffect := e.To == store.StateTerminated || e.To == store.StateRetryable && !e.StepTookEffect
 	return e.Operator != "" && deniesEffect && (e.OnlyStops || m.IsTooEarlyToSearch(m.rec, m.now))
 }

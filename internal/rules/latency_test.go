@@ -15,8 +15,8 @@ func operatorSays(to store.State) rules.Resolve {
 	return rules.Resolve{To: to, Operator: "ann", NewOwner: "ops"}
 }
 
-// written applies ev to rec and returns the updated record. It fails the test if ev does not cause a write.
-func written(t *testing.T, rec *store.Record, ev rules.Event, at time.Time) *store.Record {
+// mustWrite applies ev to rec and returns the updated record. It fails the test if ev does not cause a write.
+func mustWrite(t *testing.T, rec *store.Record, ev rules.Event, at time.Time) *store.Record {
 	t.Helper()
 	d := startState{}.rules().Apply(rec, ev, at)
 	if !d.Write {
@@ -28,7 +28,7 @@ func written(t *testing.T, rec *store.Record, ev rules.Event, at time.Time) *sto
 // callUnderLookup returns the record of a Call that uses the Lookup recovery and started its step at noon.
 func callUnderLookup(t *testing.T) *store.Record {
 	t.Helper()
-	return written(t, &store.Record{Key: key}, rules.Claim{
+	return mustWrite(t, &store.Record{Key: key}, rules.Claim{
 		Owner: "own", Fingerprint: requestA, Mode: store.RerunUnlessStarted, HandlerKind: store.HandlerCall,
 		MaxLatency: maxLatency,
 	}, noon)
@@ -42,10 +42,10 @@ func TestRetryIsAllowedOnlyAfterMaxLatency(t *testing.T) {
 		from time.Duration
 	}{
 		"crashed":       {crashed, lease},
-		"renewed":       {written(t, crashed, rules.RenewLease{Owner: "own"}, in(time.Second)), lease + time.Second},
-		"timed out":     {written(t, crashed, rules.MarkUnknown{Owner: "own"}, noon), lease},
-		"reported late": {written(t, crashed, rules.MarkUnknown{Owner: "own"}, in(3*lease)), 3 * lease},
-		"terminated":    {written(t, crashed, operatorSays(store.StateTerminated), in(3*lease)), lease},
+		"renewed":       {mustWrite(t, crashed, rules.RenewLease{Owner: "own"}, in(time.Second)), lease + time.Second},
+		"timed out":     {mustWrite(t, crashed, rules.MarkUnknown{Owner: "own"}, noon), lease},
+		"reported late": {mustWrite(t, crashed, rules.MarkUnknown{Owner: "own"}, in(3*lease)), 3 * lease},
+		"terminated":    {mustWrite(t, crashed, operatorSays(store.StateTerminated), in(3*lease)), lease},
 	} {
 		retries := []rules.Event{byOverride(rules.ActionAllowRetry)}
 		if !c.rec.Terminal() {
@@ -58,7 +58,7 @@ func TestRetryIsAllowedOnlyAfterMaxLatency(t *testing.T) {
 				t.Errorf("%s, %s: got %s until %v, want a rejection until %v",
 					name, retry.Name(), d.Outcome, d.RetryAt, due)
 			}
-			next := written(t, c.rec, retry, due.Add(time.Millisecond))
+			next := mustWrite(t, c.rec, retry, due.Add(time.Millisecond))
 			if _, kept := next.InterruptedStep(); !kept || next.Downstream.KeyEpoch != 0 {
 				t.Errorf("%s, %s: got %+v, want the same step and keys", name, retry.Name(), next)
 			}
@@ -69,7 +69,7 @@ func TestRetryIsAllowedOnlyAfterMaxLatency(t *testing.T) {
 func TestEarlyTerminationNeedsAttentionUntilTheOutcomeIsKnown(t *testing.T) {
 	t.Parallel()
 	early, terminate := in(3*lease), operatorSays(store.StateTerminated)
-	stopped := written(t, callUnderLookup(t), terminate, early)
+	stopped := mustWrite(t, callUnderLookup(t), terminate, early)
 	if !stopped.Terminal() || !stopped.HasUnknownOutcome() ||
 		!stopped.MayNeedAttention() || !stopped.ExpiresAt.IsZero() {
 		t.Fatalf("got %+v, want a terminal record that has an unknown outcome, needs attention and never expires",
@@ -91,7 +91,7 @@ func TestEarlyTerminationNeedsAttentionUntilTheOutcomeIsKnown(t *testing.T) {
 		"step found":              {found, early, rules.StatePartial},
 		"worker reports the step": {rules.MarkUnknown{Owner: "own", StepOutcomes: paid}, early, rules.StatePartial},
 	} {
-		next := written(t, stopped, c.event, c.at)
+		next := mustWrite(t, stopped, c.event, c.at)
 		if rules.StateOf(next, c.at) != c.want || next.HasUnknownOutcome() ||
 			next.MayNeedAttention() || next.ExpiresAt.IsZero() {
 			t.Errorf("%s: got %+v, want a %s record that expires and does not need attention", name, next, c.want)
@@ -102,28 +102,28 @@ func TestEarlyTerminationNeedsAttentionUntilTheOutcomeIsKnown(t *testing.T) {
 func TestReconcilerDoesNotWaitForTheStoredMaxLatency(t *testing.T) {
 	t.Parallel()
 	early := in(3 * lease)
-	leased := written(t, callUnderLookup(t), rules.BeginReconcile{Token: "rec", Lease: lease}, early)
-	retry := written(t, leased, rules.Resolve{Token: "rec", To: store.StateRetryable}, early)
+	leased := mustWrite(t, callUnderLookup(t), rules.BeginReconcile{Token: "rec", Lease: lease}, early)
+	retry := mustWrite(t, leased, rules.Resolve{Token: "rec", To: store.StateRetryable}, early)
 	corrected := rules.Claim{Owner: "new", Fingerprint: requestA, HandlerKind: store.HandlerCall, MaxLatency: lease}
-	if got := written(t, retry, corrected, early).Recovery.MaxLatency; got != lease {
+	if got := mustWrite(t, retry, corrected, early).Recovery.MaxLatency; got != lease {
 		t.Errorf("the next claim stored MaxLatency %v, want its configured value %v", got, lease)
 	}
 }
 
-func TestConfirmedTerminationSaysWhoConfirmedItWhenAndWhy(t *testing.T) {
+func TestConfirmedTerminationRecordsOperatorTimeAndReason(t *testing.T) {
 	t.Parallel()
-	stopped := written(t, callUnderLookup(t), operatorSays(store.StateTerminated), in(3*lease))
+	stopped := mustWrite(t, callUnderLookup(t), operatorSays(store.StateTerminated), in(3*lease))
 	confirm := rules.Resolve{To: store.StateTerminated, Operator: "bob", Reason: "paid by check"}
-	got := written(t, stopped, confirm, in(time.Hour))
+	got := mustWrite(t, stopped, confirm, in(time.Hour))
 	if got.EndedBy != "bob" || got.Reason != confirm.Reason || !got.EndedAt.Equal(in(time.Hour)) {
 		t.Errorf("got %s, %q at %v, want bob's decision", got.EndedBy, got.Reason, got.EndedAt)
 	}
 }
 
-func TestWhoMayCorrectTheStoredMaxLatency(t *testing.T) {
+func TestReconcilerCorrectsStoredMaxLatencyOnlyWhenSafe(t *testing.T) {
 	t.Parallel()
 	running := callUnderLookup(t)
-	timedOut := written(t, running, rules.MarkUnknown{Owner: "own"}, noon)
+	timedOut := mustWrite(t, running, rules.MarkUnknown{Owner: "own"}, noon)
 	older, newer := in(-time.Hour), in(time.Second)
 	for name, c := range map[string]struct {
 		rec    *store.Record

@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestBeginReconcileRejectsWhatIsNotToBeReconciled(t *testing.T) {
+func TestBeginReconcileRejectsIneligibleRecords(t *testing.T) {
 	t.Parallel()
 	for _, s := range startStates() {
 		mapStore := newMapStore()
@@ -53,7 +53,7 @@ func TestNextLookupAt(t *testing.T) {
 	}
 }
 
-func TestOperatorsSayWhoAndWhy(t *testing.T) {
+func TestDecisionsRequireOperatorAndReason(t *testing.T) {
 	t.Parallel()
 	var seen []dedupe.Transition
 	cfg := dedupe.Config{Observe: func(_ context.Context, o dedupe.Transition) { seen = append(seen, o) }}
@@ -62,15 +62,15 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	deduper := newClient(t, mapStore, byMode["no_rerun"], cfg)
 	ctx := t.Context()
 	for name, err := range map[string]error{
-		"resolve without an operator": second(triage.ResolveOutcome(ctx, deduper,
+		"resolve without an operator": errOf(triage.ResolveOutcome(ctx, deduper,
 			loadRecord(ctx, deduper, key), "", "looked", store.StateRetryable, nil)),
-		"resolve without a reason": second(triage.ResolveOutcome(ctx, deduper,
+		"resolve without a reason": errOf(triage.ResolveOutcome(ctx, deduper,
 			loadRecord(ctx, deduper, key), "ann", "", store.StateRetryable, nil)),
-		"override without an operator": second(triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
+		"override without an operator": errOf(triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
 			rules.OperatorOverride{
 				Action: rules.ActionAllowRetry, Reason: "looked",
 			})),
-		"override without a reason": second(triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
+		"override without a reason": errOf(triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
 			rules.OperatorOverride{
 				Action: rules.ActionAllowRetry, Operator: "ann",
 			})),
@@ -100,7 +100,7 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 		seen[1].Operator != "bob" || seen[2].Operator != "eve" {
 		t.Errorf("observed %+v, want three transitions with their operator and reason", seen)
 	}
-	err := second(triage.ResolveOutcome(ctx, deduper, loadRecord(ctx, deduper, key), "ann", "again",
+	err := errOf(triage.ResolveOutcome(ctx, deduper, loadRecord(ctx, deduper, key), "ann", "again",
 		store.StateRetryable,
 		nil))
 	if !errors.Is(err, sentinel.ErrNotAllowed) || seen[3].Outcome != outcome.NotAllowed || seen[3].Err != nil {
@@ -108,9 +108,9 @@ func TestOperatorsSayWhoAndWhy(t *testing.T) {
 	}
 }
 
-func second(_ store.Record, err error) error { return err }
+func errOf(_ store.Record, err error) error { return err }
 
-func TestLateCompletionReportsAnEffectButCausesNoneAfterAnEnd(t *testing.T) {
+func TestLateCompletionOverridesTerminationOnlyToRecordAnEffect(t *testing.T) {
 	t.Parallel()
 	sends := &store.Result{OutboxMessages: []store.OutboxMessage{{To: "refunds"}}}
 	paid := []store.Step{{Name: "pay", State: store.StepCompleted, ProviderID: "re_1"}}
@@ -143,7 +143,7 @@ func TestLateCompletionReportsAnEffectButCausesNoneAfterAnEnd(t *testing.T) {
 }
 
 // With SameKey, the start of a Call's step is not written to the store, so a crash leaves a record with no steps.
-func TestResolvedCallKeepsTheProvidersIDWithoutARecordedStep(t *testing.T) {
+func TestResolvedCallKeepsProviderIDWithoutARecordedStep(t *testing.T) {
 	t.Parallel()
 	r := rules.Rules{Window: 48 * time.Hour, Lease: time.Minute, MaxAttempts: 5, DownstreamKeyTTL: 24 * time.Hour}
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)

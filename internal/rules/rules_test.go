@@ -91,7 +91,7 @@ func wants(t *testing.T) map[string]map[string]string {
 	return all
 }
 
-func TestStepCells(t *testing.T) {
+func TestApplyMatchesTable(t *testing.T) {
 	t.Parallel()
 	expected := wants(t)
 	for _, s := range startStates() {
@@ -120,7 +120,7 @@ func TestStepCells(t *testing.T) {
 }
 
 // The table must cover every combination of start state and event, so that no transition goes unreviewed.
-func TestStepTableIsComplete(t *testing.T) {
+func TestTransitionTableIsComplete(t *testing.T) {
 	t.Parallel()
 	expected := wants(t)
 	events := map[string]bool{}
@@ -151,7 +151,7 @@ func TestStepTableIsComplete(t *testing.T) {
 }
 
 // A row should list only the cells that differ from those it inherits, so that the differences stand out.
-func TestStepTableRepeatsNothing(t *testing.T) {
+func TestTransitionTableHasNoRedundantCells(t *testing.T) {
 	t.Parallel()
 	expected := wants(t)
 	for _, r := range table() {
@@ -166,7 +166,7 @@ func TestStepTableRepeatsNothing(t *testing.T) {
 }
 
 // A preview must return the same result or rejection as the real decision, without writing to the store.
-func TestPreviewSaysWhatTheDecisionDoes(t *testing.T) {
+func TestPreviewMatchesActualDecision(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(noon))
@@ -230,14 +230,14 @@ func decisions() map[string]func(context.Context, *dedupe.Client, store.Record) 
 		store.StateCompleted, store.StateFailed, store.StateTerminated, store.StateRetryable, store.StateUnknown,
 	} {
 		m["resolve to "+to.String()] = func(ctx context.Context, client *dedupe.Client, seen store.Record) error {
-			return second(triage.ResolveOutcome(ctx, client, seen, "ann", "looked", to, nil))
+			return errOf(triage.ResolveOutcome(ctx, client, seen, "ann", "looked", to, nil))
 		}
 	}
 	for _, action := range []rules.OverrideAction{
 		rules.ActionAllowRetry, rules.ActionDropMessages, rules.OverrideAction(9),
 	} {
 		m["override: "+action.String()] = func(ctx context.Context, client *dedupe.Client, seen store.Record) error {
-			return second(triage.ApplyOverride(ctx, client, seen, rules.OperatorOverride{
+			return errOf(triage.ApplyOverride(ctx, client, seen, rules.OperatorOverride{
 				Action: action, Operator: "ann", Reason: "looked",
 			}))
 		}
@@ -246,7 +246,7 @@ func decisions() map[string]func(context.Context, *dedupe.Client, store.Record) 
 }
 
 // Whatever the record's state, the error for a rejected decision must include a reason.
-func TestEveryDisallowedEventSaysWhy(t *testing.T) {
+func TestEveryRejectionIncludesAReason(t *testing.T) {
 	t.Parallel()
 	says := map[string]bool{}
 	for _, s := range startStates() {
@@ -277,7 +277,7 @@ func TestEveryDisallowedEventSaysWhy(t *testing.T) {
 	}
 }
 
-func TestDisallowedEventsSayWhatToDo(t *testing.T) {
+func TestRejectionErrorsAreActionable(t *testing.T) {
 	t.Parallel()
 	running := func(r *store.Record) { r.Lease.LockedUntil = in(10 * time.Second) }
 	over := func(r *store.Record) { r.Lease.LockedUntil = ago(time.Minute) }
@@ -336,7 +336,7 @@ func TestDisallowedEventsSayWhatToDo(t *testing.T) {
 }
 
 // If a reconciler's or operator's result is too large, the resolution is stored without it.
-func TestOutcomeNeverFailsForSize(t *testing.T) {
+func TestOversizedResultDoesNotFailResolution(t *testing.T) {
 	t.Parallel()
 	for name, resolve := range map[string]func(*testing.T, *dedupe.Client, *store.Result) (store.Record, error){
 		"reconciler": func(t *testing.T, client *dedupe.Client, res *store.Result) (store.Record, error) {
@@ -360,7 +360,7 @@ func TestOutcomeNeverFailsForSize(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				ln := &faultyStore{MapStore: newMapStore()}
-				client := newClient(t, small{ln}, byMode["no_rerun"], dedupe.Config{})
+				client := newClient(t, sizeLimitedStore{ln}, byMode["no_rerun"], dedupe.Config{})
 				inHandler(t, client, func(context.Context, *dedupe.Operation) error { return errors.New("boom") })
 				rec, err := resolve(t, client, &store.Result{Status: 201, Body: []byte(incompressible(1000))})
 				if err != nil || rec.State != store.StateCompleted || ln.Get(key).State != store.StateCompleted {
@@ -375,10 +375,10 @@ func TestOutcomeNeverFailsForSize(t *testing.T) {
 	}
 }
 
-// small rejects records with a large body, like a store whose own limit is below MaxResultBytes.
-type small struct{ *faultyStore }
+// sizeLimitedStore rejects records with a large body, like a store whose own limit is below MaxResultBytes.
+type sizeLimitedStore struct{ *faultyStore }
 
-func (s small) CompareAndSwap(
+func (s sizeLimitedStore) CompareAndSwap(
 	ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
 	if next.Result != nil && len(next.Result.Body) > 100 {

@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A stepCase tests one rule about steps. The want string omits the fields that [TestStepCells] already checks.
+// A stepCase tests one rule about steps. The want string omits the fields that [TestApplyMatchesTable] already checks.
 type stepCase struct {
 	rule  string
 	rec   store.Record
@@ -42,7 +42,7 @@ func stepTopics() []stepTopic {
 		{"Provider outages", outageCases()},
 		{"Repeated crashes", crashCases()},
 		{"Giving up", giveUpCases()},
-		{"History kept in terminal records", storyCases()},
+		{"History kept in terminal records", historyCases()},
 		{"Imports", importCases()},
 	}
 }
@@ -86,7 +86,7 @@ func formatStepDecision(before store.Record, d rules.Decision) string {
 	return formatDecision(before, d, noon)
 }
 
-func stepsOf(rec store.Record) string {
+func describeRecord(rec store.Record) string {
 	parts := []string{rec.State.String(), rec.Recovery.Mode.String()}
 	if rec.State == store.StateAbsent {
 		return parts[0]
@@ -156,11 +156,11 @@ func having(rec store.Record, texts ...string) store.Record {
 	return rec
 }
 
-// marked returns an in-progress record with the given steps. Its mode, RerunUnlessStarted, records every step.
-func marked(texts ...string) store.Record { return having(running(store.RerunUnlessStarted), texts...) }
+// active returns an in-progress record with the given steps. Its mode, RerunUnlessStarted, records every step.
+func active(texts ...string) store.Record { return having(running(store.RerunUnlessStarted), texts...) }
 
-// asked returns a record with the given steps whose outcome is unknown and that is leased by a reconciler.
-func asked(texts ...string) store.Record {
+// inLookup returns a record with the given steps whose outcome is unknown and that is leased by a reconciler.
+func inLookup(texts ...string) store.Record {
 	return with(having(unknown(store.RerunUnlessStarted), texts...), reconcilingFor(time.Minute))
 }
 

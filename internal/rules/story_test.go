@@ -44,7 +44,7 @@ func TestStories(t *testing.T) {
 			}
 			var got string
 			synctest.Test(t, func(t *testing.T) {
-				got = prose + tell(t, blocks)
+				got = prose + runScript(t, blocks)
 			})
 			golden(t, path, got)
 		})
@@ -75,8 +75,8 @@ func readStory(t *testing.T, text string) (prose string, blocks []block) {
 	return prose, blocks
 }
 
-// tell runs the blocks and returns them in script form, with their actual output.
-func tell(t *testing.T, blocks []block) string {
+// runScript runs the blocks and returns them in script form, with their actual output.
+func runScript(t *testing.T, blocks []block) string {
 	t.Helper()
 	w := newHarness(t)
 	defer w.end()
@@ -309,8 +309,8 @@ func (h *harness) name(token, otherwise string) string {
 	return otherwise
 }
 
-// call assigns a display name to token, unless it already has one.
-func (h *harness) call(token, name string) {
+// setName assigns a display name to token, unless it already has one.
+func (h *harness) setName(token, name string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if _, ok := h.names[token]; !ok && token != "" {

@@ -32,17 +32,17 @@ type worker struct {
 
 // A handlerRun tracks one claim and the handler invocation that follows it.
 type handlerRun struct {
-	orders  chan []string
-	cancel  context.CancelCauseFunc
-	abandon chan struct{}
-	gone    atomic.Bool // the process crashed, so its output is suppressed
-	over    atomic.Bool // the handler returned
-	key     string      // downstream key of the most recent step
+	orders   chan []string
+	cancel   context.CancelCauseFunc
+	abandon  chan struct{}
+	crashed  atomic.Bool // the process crashed, so its output is suppressed
+	returned atomic.Bool // the handler returned
+	key      string      // downstream key of the most recent step
 }
 
 func newWorker(w *harness, name string) *worker {
 	p := &worker{harness: w, name: name, job: w.job, faultyStore: &faultyStore{MapStore: w.mapStore}}
-	p.faultyStore.BeforeWrite = func(next store.Record) { w.call(next.Reconcile.Owner, name) }
+	p.faultyStore.BeforeWrite = func(next store.Record) { w.setName(next.Reconcile.Owner, name) }
 	cfg := w.cfg
 	cfg.Window = cmp.Or(cfg.Window, window)
 	cfg.Observe = func(_ context.Context, o dedupe.Transition) {
@@ -61,7 +61,7 @@ func (w *worker) command(verb string, args []string) {
 	case "giveup": // cancels the claim's context
 		w.run.cancel(context.Canceled)
 	case "start_step", "end", "pay", "return", "quit":
-		w.tell(verb, args)
+		w.sendCommand(verb, args)
 	case "crash":
 		w.crash()
 	case "drain":
@@ -123,11 +123,11 @@ func (w *worker) claim(other bool) {
 	}
 	w.run, w.runs = run, append(w.runs, run)
 	w.faultyStore.BeforeWrite = func(next store.Record) {
-		w.harness.call(next.Lease.Owner, name) // An unnamed token must belong to the claim in flight.
-		w.harness.call(next.Reconcile.Owner, name)
+		w.harness.setName(next.Lease.Owner, name) // An unnamed token must belong to the claim in flight.
+		w.harness.setName(next.Reconcile.Owner, name)
 	}
 	say := func(format string, args ...any) {
-		if !run.gone.Load() {
+		if !run.crashed.Load() {
 			w.say(format, args...)
 		}
 	}
@@ -159,7 +159,7 @@ func (w *worker) handleClaim(ctx context.Context, run *handlerRun, a engine.Clai
 	case outcome.Claimed:
 		say("claimed, attempt %d", a.Operation.Attempt())
 		s := dedupetest.RunUntilCrash(ctx, a.Operation, w.handle(run, say), run.abandon)
-		run.over.Store(true)
+		run.returned.Store(true)
 		if s.Err != nil {
 			say("%s: %s", s.Event, result(s.Err, ""))
 			return
@@ -178,7 +178,7 @@ func (w *worker) handleClaim(ctx context.Context, run *handlerRun, a engine.Clai
 func (w *worker) crash() {
 	w.faultyStore.SetPersistentFault(loseRequest)
 	for _, run := range w.runs {
-		if !run.gone.Swap(true) {
+		if !run.crashed.Swap(true) {
 			close(run.abandon)
 			close(run.orders)
 			run.cancel(context.Canceled)
@@ -237,13 +237,13 @@ func (h *harness) keyNumber() int {
 func (w *worker) handle(run *handlerRun, say func(string, ...any)) dedupetest.Handler {
 	return func(ctx context.Context, op *dedupe.Operation) (store.Result, error) {
 		stop := context.AfterFunc(ctx, func() {
-			if !run.over.Load() {
+			if !run.returned.Load() {
 				say("the handler is told to stop: %v", context.Cause(ctx))
 			}
 		})
 		defer stop()
-		_, err := w.obey(context.WithoutCancel(ctx), run, op)
-		run.over.Store(true)
+		_, err := w.runCommands(context.WithoutCancel(ctx), run, op)
+		run.returned.Store(true)
 		if err != nil {
 			return store.Result{}, err
 		}
@@ -251,8 +251,8 @@ func (w *worker) handle(run *handlerRun, say func(string, ...any)) dedupetest.Ha
 	}
 }
 
-// tell sends a command to the running handler.
-func (w *worker) tell(verb string, args []string) {
+// sendCommand sends a command to the running handler.
+func (w *worker) sendCommand(verb string, args []string) {
 	select {
 	case w.run.orders <- append([]string{verb}, args...):
 	default:
@@ -260,9 +260,9 @@ func (w *worker) tell(verb string, args []string) {
 	}
 }
 
-// obey executes script commands inside the handler or one of its steps. The command "end" returns from the step, and
+// runCommands executes script commands inside the handler or one of its steps. The command "end" returns from the step, and
 // "return" returns from both the step and the handler.
-func (w *worker) obey(ctx context.Context, run *handlerRun, op *dedupe.Operation) (returns bool, _ error) {
+func (w *worker) runCommands(ctx context.Context, run *handlerRun, op *dedupe.Operation) (returns bool, _ error) {
 	for order := range run.orders {
 		switch order[0] {
 		case "quit": // returns a plain error wrapped in GiveUp
@@ -288,9 +288,9 @@ func (w *worker) step(ctx context.Context, run *handlerRun, op *dedupe.Operation
 	began := false
 	id, err := dedupe.Step(ctx, op, name, func(ctx context.Context, key string) (_ string, err error) {
 		began, run.key = true, key
-		w.harness.call(key, fmt.Sprintf("key %d", w.harness.keyNumber()))
+		w.harness.setName(key, fmt.Sprintf("key %d", w.harness.keyNumber()))
 		w.say("may perform %s under %s", name, w.harness.name(key, "?"))
-		returns, err = w.obey(ctx, run, op)
+		returns, err = w.runCommands(ctx, run, op)
 		return "id", err
 	})
 	switch {

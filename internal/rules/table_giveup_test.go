@@ -21,20 +21,20 @@ func giveUpCases() []stepCase {
 	job := with(other, repeatableJob)
 	return []stepCase{
 		{
-			"A handler gives up after a rejection", marked("pay started"),
+			"A handler gives up after a rejection", active("pay started"),
 			givingUp(rules.CauseNotCommitted, "pay not_started"),
 			"applied → failed: steps pay not_started, code given_up",
 		},
-		{"A handler gives up after any error outside its steps", marked(), plain, "applied → failed: code given_up"},
+		{"A handler gives up after any error outside its steps", active(), plain, "applied → failed: code given_up"},
 		{
 			"A handler cannot give up during an unfinished step",
-			marked("pay started"), rejected, "applied → unknown: attention unknown",
+			active("pay started"), rejected, "applied → unknown: attention unknown",
 		},
-		{"A handler cannot give up after an unknown outcome", marked("pay unknown"), rejected, "applied → retryable"},
-		{"A handler cannot give up after a completed step", marked(held), rejected, "applied → retryable"},
+		{"A handler cannot give up after an unknown outcome", active("pay unknown"), rejected, "applied → retryable"},
+		{"A handler cannot give up after a completed step", active(held), rejected, "applied → retryable"},
 		{
 			"A partially completed operation needs attention after its last attempt",
-			with(marked(held), attempt(maxAttempts)), rejected,
+			with(active(held), attempt(maxAttempts)), rejected,
 			"exhausted → retryable: attempt 0, attention exhausted",
 		},
 		{
@@ -62,7 +62,7 @@ func giveUpCases() []stepCase {
 	}
 }
 
-func TestRecordSaysThatItWasGivenUp(t *testing.T) {
+func TestGiveUpIsRecordedEvenWithMaximumLengthReason(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("é", rules.MaxReasonBytes/2)
 	for _, c := range []struct {
@@ -73,7 +73,7 @@ func TestRecordSaysThatItWasGivenUp(t *testing.T) {
 		{rules.FailPermanently{Owner: "own", Reason: long, GivesUp: true}, true},
 		{rules.FailPermanently{Owner: "own", Reason: long}, false},
 	} {
-		next := startState{}.rules().Apply(new(marked()), c.event, noon).Next
+		next := startState{}.rules().Apply(new(active()), c.event, noon).Next
 		if rules.IsGivenUp(next) != c.want || len(next.Reason) > rules.MaxReasonBytes ||
 			!utf8.ValidString(next.Reason) {
 			t.Errorf("%s: got reason %q, want valid UTF-8 within the size limit and IsGivenUp = %t",
@@ -82,19 +82,19 @@ func TestRecordSaysThatItWasGivenUp(t *testing.T) {
 	}
 }
 
-func TestLastAttemptIsTheOneThatExhausts(t *testing.T) {
+func TestIsLastAttemptPredictsExhaustion(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
 	limits := startState{}.rules()
 	for _, n := range []int{1, maxAttempts - 1, maxAttempts, maxAttempts + 1} {
 		for _, outage := range []change{attempt(n), unavailableFor(day - time.Millisecond), unavailableFor(day)} {
 			for _, rejected := range []bool{false, true} {
-				rec := with(marked(), attempt(n), outage)
+				rec := with(active(), attempt(n), outage)
 				release := rules.ReleaseClaim{Owner: "own", Cause: rules.CauseNotCommitted, Unavailable: rejected}
 				d := limits.Apply(&rec, release, noon)
 				if got := limits.IsLastAttempt(&rec, rejected, noon); got != (d.Outcome == outcome.Exhausted) {
 					t.Errorf("attempt %d of %s, unavailable: %t: IsLastAttempt = %t, but Apply disagrees",
-						n, stepsOf(rec), rejected, got)
+						n, describeRecord(rec), rejected, got)
 				}
 			}
 		}

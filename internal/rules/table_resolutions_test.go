@@ -15,7 +15,7 @@ func resolveCases() []stepCase {
 	}
 	notFound, no := rules.Resolve{Token: "rec", To: store.StateRetryable}, operatorResolve(store.StateRetryable)
 	voided := func(to store.State) rules.Resolve { return rules.Resolve{Token: "rec", To: to, Voided: true} }
-	paying := asked(held, "pay started")
+	paying := inLookup(held, "pay started")
 	rejected := with(having(unknown(store.RerunUnlessStarted), "pay unknown no"), func(r *store.Record) {
 		r.Attention.Reasons |= store.AttentionDeclined
 	})
@@ -31,7 +31,7 @@ func resolveCases() []stepCase {
 			"An operator may complete a step of a retryable record, which then needs attention",
 			having(retryable(), held, "pay unknown"), happened(no, "p1"), paid + ", not doubtful, attention unknown",
 		},
-		{"StepTookEffect requires an interrupted step", asked(held), happened(no, "p1"), noStep},
+		{"StepTookEffect requires an interrupted step", inLookup(held), happened(no, "p1"), noStep},
 		{
 			"StepTookEffect cannot complete the whole operation",
 			paying, happened(operatorResolve(store.StateCompleted), "p1"), noStep,
@@ -83,7 +83,7 @@ func resolveCases() []stepCase {
 			"applied → unknown: attention unknown [lease_expired]",
 		},
 		{
-			"A reconciler's resolution never marks a step as declined", asked("pay unknown no"), notFound,
+			"A reconciler's resolution never marks a step as declined", inLookup("pay unknown no"), notFound,
 			"applied → retryable: doubt resolved",
 		},
 	}
@@ -97,7 +97,7 @@ func overrideCases() []stepCase {
 			having(retryable(), held), allowRetry, "applied → retryable: attempt 0, key epoch 1",
 		},
 		{
-			"An allowed retry keeps the key of an interrupted step", asked(held, "pay started"), allowRetry,
+			"An allowed retry keeps the key of an interrupted step", inLookup(held, "pay started"), allowRetry,
 			"applied → retryable: attempt 0, steps hold completed (h1) + pay unknown, doubt resolved",
 		},
 		{
@@ -121,7 +121,7 @@ func overrideCases() []stepCase {
 func labelCases() []stepCase {
 	amount := func(value string) map[string]string { return map[string]string{"amount": value} }
 	labelled := func(r *store.Record) { r.Labels = amount("12.00") }
-	waiting, runs := with(retryable(), labelled), with(marked(), labelled)
+	waiting, runs := with(retryable(), labelled), with(active(), labelled)
 	return []stepCase{
 		{
 			"A claim stores its labels",

@@ -5,7 +5,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func storyCases() []stepCase {
+func historyCases() []stepCase {
 	completes := func(res store.Result, ends ...string) rules.Complete {
 		return rules.Complete{Owner: "own", Result: &res, StepOutcomes: steps(ends...)}
 	}
@@ -16,7 +16,7 @@ func storyCases() []stepCase {
 	return []stepCase{
 		{
 			"A completion keeps each step's provider ID",
-			marked(held, "pay started"), completes(store.Result{}, "pay completed p1"),
+			active(held, "pay started"), completes(store.Result{}, "pay completed p1"),
 			"applied → completed: steps hold completed (h1) + pay completed (p1)",
 		},
 		{
@@ -25,22 +25,22 @@ func storyCases() []stepCase {
 			"applied → completed: steps pay completed (p1)",
 		},
 		{
-			"A completion drops provider IDs if the result must not be stored", marked(held, "pay started"),
+			"A completion drops provider IDs if the result must not be stored", active(held, "pay started"),
 			completes(store.Result{Replay: store.ReplayNever}, "pay completed p1"),
 			"applied → completed: steps hold completed + pay completed",
 		},
 		{
-			"A completion keeps the reason for a decline", marked("pay declined no", "backup started"),
+			"A completion keeps the reason for a decline", active("pay declined no", "backup started"),
 			completes(store.Result{}, "backup completed b1"),
 			"applied → completed: steps pay declined (no) + backup completed (b1)",
 		},
 		{
 			"A reconciler stores the provider ID that it found",
-			with(asked("refund started"), ofKind(store.HandlerCall)), found,
+			with(inLookup("refund started"), ofKind(store.HandlerCall)), found,
 			"applied → completed: steps refund completed (r1), attention no more",
 		},
 		{
-			"An operator's completion also completes the interrupted step", asked(held, "pay started"),
+			"An operator's completion also completes the interrupted step", inLookup(held, "pay started"),
 			operatorResolve(store.StateCompleted),
 			"applied → completed: steps hold completed (h1) + pay completed, attention no more",
 		},
@@ -93,7 +93,7 @@ func importCases() []stepCase {
 			anybody, "not allowed: an import requires an operator name",
 		},
 		{"An import does not overwrite a retryable record", retryable(), imports, hasRecord},
-		{"An import does not overwrite an unknown outcome", asked("pay started"), imports, hasRecord},
+		{"An import does not overwrite an unknown outcome", inLookup("pay started"), imports, hasRecord},
 		{"An import does not overwrite a failed record", failed(), imports, hasRecord},
 		{
 			"An operator can complete a failed record", failed(), operatorResolve(store.StateCompleted),

@@ -54,7 +54,7 @@ func TestRecordOutlivesTheLongestKeyTTL(t *testing.T) {
 	}
 }
 
-func TestExhaustChangesOnlyARecordThatWaitsForARetry(t *testing.T) {
+func TestExhaustOnlyAffectsRecordsAwaitingRetry(t *testing.T) {
 	t.Parallel()
 	limits := startState{}.rules()
 	exhaust := rules.Exhaust{MessageID: "m"}
@@ -75,11 +75,11 @@ func TestExhaustChangesOnlyARecordThatWaitsForARetry(t *testing.T) {
 	}
 }
 
-func TestExhaustDropsTheCodeOfARejectedStep(t *testing.T) {
+func TestExhaustClearsStepRejectedReasonCode(t *testing.T) {
 	t.Parallel()
 	waiting := retryable()
 	waiting.ReasonCode = store.ReasonStepRejected
-	if got := written(t, &waiting, rules.Exhaust{MessageID: "m"}, noon).ReasonCode; got != "" {
+	if got := mustWrite(t, &waiting, rules.Exhaust{MessageID: "m"}, noon).ReasonCode; got != "" {
 		t.Errorf("got reason code %s, want none because the step is no longer being retried", got)
 	}
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// sized is a fake table of a given size whose records are spread evenly over any number of segments.
-type sized struct {
+// sizedTable is a fake table of a given size whose records are spread evenly over any number of segments.
+type sizedTable struct {
 	size    store.TableSize
 	sizeErr error
 	fail    func() bool // if set, decides whether a call fails
@@ -33,7 +33,7 @@ type describer struct {
 
 func (d describer) Describe() store.Capabilities { return d.caps }
 
-func (s sized) Store() store.Store {
+func (s sizedTable) Store() store.Store {
 	size := func(context.Context) (store.TableSize, error) {
 		if s.sizeErr != nil {
 			return store.TableSize{}, s.sizeErr
@@ -43,7 +43,7 @@ func (s sized) Store() store.Store {
 	return describer{caps: store.Capabilities{Size: size}}
 }
 
-func (s sized) List(ctx context.Context, q store.Query) (store.Page, error) {
+func (s sizedTable) List(ctx context.Context, q store.Query) (store.Page, error) {
 	if !backoff.Sleep(ctx, pageTime) || s.fail != nil && s.fail() {
 		return store.Page{}, errThrottled
 	}
@@ -56,8 +56,8 @@ func (s sized) List(ctx context.Context, q store.Query) (store.Page, error) {
 	return store.Page{Scanned: perPage, NextCursor: strconv.Itoa(done + perPage)}, nil
 }
 
-// runJob runs an operator scan of tb and returns its first progress report and its duration.
-func runJob(t *testing.T, tb sized) (first tablescan.Progress, took time.Duration, _ error) {
+// runScan runs an operator scan of tb and returns its first progress report and its duration.
+func runScan(t *testing.T, tb sizedTable) (first tablescan.Progress, took time.Duration, _ error) {
 	t.Helper()
 	var once sync.Once
 	opts := tablescan.Options{Progress: func(p tablescan.Progress) { once.Do(func() { first = p }) }}
@@ -66,7 +66,7 @@ func runJob(t *testing.T, tb sized) (first tablescan.Progress, took time.Duratio
 	return first, time.Since(began), err
 }
 
-func TestAJobTakesTheTimeThatItAnnounces(t *testing.T) {
+func TestOperatorScanDurationMatchesEstimate(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for size, want := range map[store.TableSize]time.Duration{
 		{Records: 500e6, Bytes: 500e6 * 424, OnDemand: true}:  90 * time.Minute,
@@ -76,7 +76,7 @@ func TestAJobTakesTheTimeThatItAnnounces(t *testing.T) {
 		{Records: 3e6}: 10 * time.Minute,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			first, took, err := runJob(t, sized{size: size})
+			first, took, err := runScan(t, sizedTable{size: size})
 			if err != nil || (took-want).Abs() > want/20 || (first.TimeLeft-want).Abs() > time.Second {
 				t.Errorf("%+v: estimated %v and took %v with error %v; want %v", size, first.TimeLeft, took, err, want)
 			}
@@ -86,7 +86,7 @@ func TestAJobTakesTheTimeThatItAnnounces(t *testing.T) {
 
 // A provisioned table responds quickly until its burst capacity is used up, and then throttles the workers as well as
 // the scan.
-func TestAJobLeavesProvisionedCapacityToTheWorkers(t *testing.T) {
+func TestOperatorScanLeavesProvisionedCapacityForWorkers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const capacity, workers, pageUnits = 200, 90, 128
 		units := rate.NewLimiter(capacity, 300*capacity)
@@ -98,7 +98,7 @@ func TestAJobLeavesProvisionedCapacityToTheWorkers(t *testing.T) {
 				}
 			}
 		}()
-		_, _, err := runJob(t, sized{
+		_, _, err := runScan(t, sizedTable{
 			size: store.TableSize{Records: 3e6, Bytes: 3e6 << 10, ReadCapacity: capacity},
 			fail: func() bool { return units.ReserveN(time.Now(), pageUnits).Delay() > 0 },
 		})
@@ -108,7 +108,7 @@ func TestAJobLeavesProvisionedCapacityToTheWorkers(t *testing.T) {
 	})
 }
 
-func TestAJobRetriesForTenMinutesOnceItIsUnderWay(t *testing.T) {
+func TestOperatorScanRetriesForTenMinutesOnceStarted(t *testing.T) {
 	for _, c := range []struct {
 		from, to, endsBy time.Duration
 		want             error
@@ -119,7 +119,7 @@ func TestAJobRetriesForTenMinutesOnceItIsUnderWay(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
-			_, took, err := runJob(t, sized{
+			_, took, err := runScan(t, sizedTable{
 				size: store.TableSize{Records: 3e6, Bytes: 3e6 << 10, OnDemand: true},
 				fail: func() bool { return time.Since(began) >= c.from && time.Since(began) < c.to },
 			})
@@ -130,9 +130,9 @@ func TestAJobRetriesForTenMinutesOnceItIsUnderWay(t *testing.T) {
 	}
 }
 
-func TestAJobWarnsAndGoesOnWithoutTheTablesSize(t *testing.T) {
+func TestOperatorScanWarnsAndContinuesIfTableSizeIsUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		first, took, err := runJob(t, sized{size: store.TableSize{Records: 300_000}, sizeErr: errThrottled})
+		first, took, err := runScan(t, sizedTable{size: store.TableSize{Records: 300_000}, sizeErr: errThrottled})
 		if err != nil || !errors.Is(first.Err, errThrottled) || took.Round(time.Second) != time.Minute {
 			t.Errorf("got progress %+v and error %v after %v; want a warning and a one-minute scan", first, err, took)
 		}

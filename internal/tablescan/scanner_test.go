@@ -26,9 +26,9 @@ const (
 
 var errThrottled = errors.New("throttled")
 
-// table is a fake table with the same number of pages in every segment. Each page holds one record, whose ID identifies
+// fakeTable is a fake table with the same number of pages in every segment. Each page holds one record, whose ID identifies
 // the page.
-type table struct {
+type fakeTable struct {
 	pages int
 	// respond, if set, returns the latency and error of a call. Calls are numbered from 1.
 	respond func(call int, q store.Query) (time.Duration, error)
@@ -37,7 +37,7 @@ type table struct {
 	calls, inFlight, maxInFlight int
 }
 
-func (tb *table) list(ctx context.Context, q store.Query) (store.Page, error) {
+func (tb *fakeTable) list(ctx context.Context, q store.Query) (store.Page, error) {
 	took, err := tb.begin(q)
 	backoff.Sleep(ctx, took)
 	tb.mu.Lock()
@@ -55,7 +55,7 @@ func (tb *table) list(ctx context.Context, q store.Query) (store.Page, error) {
 	return page, errors.Join(err, ctx.Err())
 }
 
-func (tb *table) begin(q store.Query) (time.Duration, error) {
+func (tb *fakeTable) begin(q store.Query) (time.Duration, error) {
 	tb.mu.Lock()
 	defer tb.mu.Unlock()
 	tb.calls++
@@ -82,7 +82,7 @@ func timeScan(t *testing.T, s *tablescan.Scanner) time.Duration {
 func TestResumedScansHandleEachPageOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for segments := 1; segments <= 40; segments++ {
-			tb := &table{pages: 3}
+			tb := &fakeTable{pages: 3}
 			saved, _ := json.Marshal(tablescan.ResumePosition{Segments: segments, FirstSegment: segments / 2})
 			var seen []string
 			for run, err := 0, errThrottled; err != nil; run++ {
@@ -108,10 +108,10 @@ func TestResumedScansHandleEachPageOnce(t *testing.T) {
 	})
 }
 
-func TestScanKeepsItsRateWithAsFewReadersAsItNeeds(t *testing.T) {
+func TestScanReachesTargetRateWithFewestReaders(t *testing.T) {
 	for perSecond, readers := range map[float64]int{100: 1, 7000: 1, 35_000: 4} {
 		synctest.Test(t, func(t *testing.T) {
-			tb := &table{pages: 20}
+			tb := &fakeTable{pages: 20}
 			took := timeScan(t, &tablescan.Scanner{List: tb.list, Rate: perSecond, Parallel: 16})
 			got := float64(tb.calls*pageSize) / took.Seconds()
 			if got > 1.01*perSecond || got < 0.9*perSecond || tb.maxInFlight != readers {
@@ -124,7 +124,7 @@ func TestScanKeepsItsRateWithAsFewReadersAsItNeeds(t *testing.T) {
 
 func TestSegmentsInFlightAreFarApart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := tablescan.Scanner{List: (&table{pages: 2}).list, Parallel: 4}
+		s := tablescan.Scanner{List: (&fakeTable{pages: 2}).list, Parallel: 4}
 		_, _ = s.Run(t.Context(), tablescan.ResumePosition{Segments: 256},
 			func(_ store.Page, at tablescan.ResumePosition) error {
 				for a := range at.Cursors {
@@ -139,9 +139,9 @@ func TestSegmentsInFlightAreFarApart(t *testing.T) {
 	})
 }
 
-func TestRareErrorsCostLittleAndRepeatNoUnreadableItem(t *testing.T) {
+func TestOccasionalRetriesAreCheapAndReportUnreadableItemsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tb := &table{pages: 100}
+		tb := &fakeTable{pages: 100}
 		healthy := timeScan(t, &tablescan.Scanner{List: tb.list, Parallel: 8})
 		tb.respond = func(call int, _ store.Query) (time.Duration, error) {
 			if call%500 == 0 {
@@ -160,12 +160,12 @@ func TestRareErrorsCostLittleAndRepeatNoUnreadableItem(t *testing.T) {
 }
 
 // The table serves one page per second. A throttled request either fails, or succeeds slowly as if the SDK had retried.
-func TestScanRarelyHitsTheLimitOfAThrottledTable(t *testing.T) {
+func TestScanSlowsDownToAvoidThrottling(t *testing.T) {
 	for _, symptom := range []error{errThrottled, nil} {
 		for _, perSecond := range []float64{0, 5000} {
 			synctest.Test(t, func(t *testing.T) {
 				capacity, throttled := rate.NewLimiter(1, 5), 0
-				tb := &table{pages: 30, respond: func(int, store.Query) (time.Duration, error) {
+				tb := &fakeTable{pages: 30, respond: func(int, store.Query) (time.Duration, error) {
 					if capacity.Allow() {
 						return pageTime, nil
 					}
@@ -182,9 +182,9 @@ func TestScanRarelyHitsTheLimitOfAThrottledTable(t *testing.T) {
 	}
 }
 
-func TestSteadilySlowStoreGetsOneReaderWithoutPauses(t *testing.T) {
+func TestConsistentlySlowStoreIsScannedByOneReaderWithoutPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tb := &table{pages: 5, respond: func(int, store.Query) (time.Duration, error) { return time.Second, nil }}
+		tb := &fakeTable{pages: 5, respond: func(int, store.Query) (time.Duration, error) { return time.Second, nil }}
 		took := timeScan(t, &tablescan.Scanner{List: tb.list, Parallel: 8})
 		if took != time.Duration(tb.calls)*time.Second || tb.maxInFlight != 1 {
 			t.Errorf("%d pages took %v with %d readers", tb.calls, took, tb.maxInFlight)
@@ -194,7 +194,7 @@ func TestSteadilySlowStoreGetsOneReaderWithoutPauses(t *testing.T) {
 
 func TestScanRecoversIfSlowingDownDoesNotHelp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tb := &table{pages: 50, respond: func(call int, _ store.Query) (time.Duration, error) {
+		tb := &fakeTable{pages: 50, respond: func(call int, _ store.Query) (time.Duration, error) {
 			return min(time.Duration(call)*pageTime, time.Second), nil
 		}}
 		took := timeScan(t, &tablescan.Scanner{List: tb.list, Parallel: 8})
@@ -208,7 +208,7 @@ func TestFailingSegmentStopsTheScanAndCanBeSkipped(t *testing.T) {
 	for cause, wantTries := range map[error]int{errThrottled: 3, store.ErrMisconfigured: 1} {
 		synctest.Test(t, func(t *testing.T) {
 			tries := 0
-			tb := &table{pages: 2, respond: func(_ int, q store.Query) (time.Duration, error) {
+			tb := &fakeTable{pages: 2, respond: func(_ int, q store.Query) (time.Duration, error) {
 				if q.Segment != 3 {
 					return pageTime, nil
 				}
@@ -229,7 +229,7 @@ func TestFailingSegmentStopsTheScanAndCanBeSkipped(t *testing.T) {
 	}
 }
 
-func TestPanicOfTheStoreIsAnError(t *testing.T) {
+func TestStorePanicIsReturnedAsError(t *testing.T) {
 	s := tablescan.Scanner{List: func(context.Context, store.Query) (store.Page, error) { panic("broken") }}
 	if at, err := s.Run(t.Context(), tablescan.ResumePosition{Segments: 1}, ignore); err == nil || at.Done() {
 		t.Errorf("got %+v and %v, want an error", at, err)

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestAdviceOffersOnlyWhatTheRulesAllow(t *testing.T) {
+func TestAdviceSuggestsOnlyAllowedActions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const resolutions = "[resolve allow-retry terminate]"
@@ -62,7 +62,7 @@ func TestAdviceOffersOnlyWhatTheRulesAllow(t *testing.T) {
 }
 
 // If the advice explained only how to drop unsent messages, an operator might drop some that could still be delivered.
-func TestAdviceForUnsentMessagesSaysToFixTheirDestination(t *testing.T) {
+func TestAdviceForUnsentMessagesSuggestsFixingDestination(t *testing.T) {
 	t.Parallel()
 	d, rec := newClient(nil)
 	rec.Outbox.Count = 1
@@ -73,10 +73,10 @@ func TestAdviceForUnsentMessagesSaysToFixTheirDestination(t *testing.T) {
 
 // This test applies every sequence of three events to a record, and checks the advice both immediately and five hours
 // later.
-func TestEveryChoiceIsAllowedAndOfferedOnce(t *testing.T) {
+func TestSuggestedActionsAreAlwaysAllowedAndUnique(t *testing.T) {
 	basetest.SkipIfShort(t)
-	withBacklog(t, func(t *testing.T, b backlog) {
-		events := eventsOf(b)
+	withFixture(t, func(t *testing.T, b fixture) {
+		events := possibleEvents(b)
 		offered := map[triage.Action]bool{}
 		for i := range len(events) * len(events) * len(events) {
 			id := fmt.Sprint("history-", i)
@@ -98,9 +98,9 @@ func TestEveryChoiceIsAllowedAndOfferedOnce(t *testing.T) {
 	})
 }
 
-// eventsOf returns a function for each event that can happen to a record. An event that the state machine rejects
+// possibleEvents returns a function for each event that can happen to a record. An event that the state machine rejects
 // leaves the record unchanged.
-func eventsOf(b backlog) []func(id string) {
+func possibleEvents(b fixture) []func(id string) {
 	b.AuditSink = sink(func(context.Context, audit.Entry) error { return nil })
 	events := []func(string){b.importAsDone, b.pay}
 	for _, recovery := range []dedupe.Recovery{dedupe.AtMostOnce(), dedupe.AtLeastOnce(), dedupe.SameKey(time.Hour)} {
@@ -151,7 +151,7 @@ func checkChoices(t *testing.T, c *triage.Client, rec store.Record) (verbs []tri
 	return verbs
 }
 
-func TestAdviceOnAnOutageNeverInvitesASecondEffect(t *testing.T) {
+func TestOutageAdviceDoesNotRiskDuplicateSideEffects(t *testing.T) {
 	t.Parallel()
 	hold := store.Step{Name: "hold", State: store.StepCompleted}
 	for name, c := range map[string]struct {
@@ -182,7 +182,7 @@ func TestAdviceOnAnOutageNeverInvitesASecondEffect(t *testing.T) {
 	}
 }
 
-func TestAdviceOnACallSaysWhichResolutionToGiveAndThenRaisesNoAlarm(t *testing.T) {
+func TestAdviceTreatsCallHandlerAsASingleUnit(t *testing.T) {
 	t.Parallel()
 	for handler, isCall := range map[store.HandlerKind]bool{store.HandlerCall: true, store.HandlerSteps: false} {
 		d, rec := newClient(errDown)
@@ -200,7 +200,7 @@ func TestAdviceOnACallSaysWhichResolutionToGiveAndThenRaisesNoAlarm(t *testing.T
 	}
 }
 
-func TestOnlyADecisionThatCanPayAgainWarnsOfARestore(t *testing.T) {
+func TestRestoreWarningAppearsOnlyIfDecisionRisksDoublePayment(t *testing.T) {
 	t.Parallel()
 	d, rec := newClient(errDown)
 	if text := fmt.Sprint(d.Advise(rec).Text); strings.Contains(text, triage.RestoredStoreWarning) {
@@ -229,7 +229,7 @@ func TestReconcileGroupsMatterOnlyIfTheyDifferWithinAnOperation(t *testing.T) {
 	}
 }
 
-func TestAdviceOnAnEndedOperationSaysThatItMayBePaidElsewhere(t *testing.T) {
+func TestAdviceWarnsThatFailedOrTerminatedWorkMayBePaidElsewhere(t *testing.T) {
 	t.Parallel()
 	d, failed := newClient(dedupe.Permanent(errDown))
 	terminated := must(d.PlanDecision(failed, terminateAll)).After
@@ -245,7 +245,7 @@ func TestAdviceOnAnEndedOperationSaysThatItMayBePaidElsewhere(t *testing.T) {
 }
 
 // An operator can modify a record after it is imported, so the advice must reflect the record's current contents.
-func TestAdviceOnACompletedRecordWithoutARequestSaysWhatItHolds(t *testing.T) {
+func TestAdviceForImportedRecordReflectsItsContents(t *testing.T) {
 	t.Parallel()
 	d, _ := newClient(nil)
 	imported := store.Record{State: store.StateCompleted, Imported: true}

@@ -33,13 +33,13 @@ func listOf(state dedupe.State, ids ...string) triage.BulkKeyList {
 	return list
 }
 
-func (b backlog) preview(list triage.BulkKeyList, dec triage.Decision) triage.BulkDecision {
+func (b fixture) preview(list triage.BulkKeyList, dec triage.Decision) triage.BulkDecision {
 	return must(b.PlanBulk(b.t.Context(), list, dec, triage.RateAndProgressOptions{}))
 }
 
 // wantSkipped applies dec to a single-key list and checks that the key is skipped for the given reason, leaving its
 // record and the audit trail unchanged.
-func (b backlog) wantSkipped(list triage.BulkKeyList, dec triage.Decision, why string) {
+func (b fixture) wantSkipped(list triage.BulkKeyList, dec triage.Decision, why string) {
 	b.t.Helper()
 	before := b.load(list.Keys[0].ID)
 	entries := len(history(b.t.Context(), b.Client, before.Key))
@@ -55,30 +55,30 @@ func (b backlog) wantSkipped(list triage.BulkKeyList, dec triage.Decision, why s
 	}
 }
 
-func declineOne(b backlog, id string) { b.decline(id) }
+func declineOne(b fixture, id string) { b.decline(id) }
 
-func stayQueued(backlog, string) {}
+func stayQueued(fixture, string) {}
 
 func TestBulkDecidesAndAuditsEachListedKeyOnce(t *testing.T) {
 	skipSteps, drop := resolveAll, resolveAll
 	skipSteps.SkipSteps = true
 	drop.DropMessages = true
 	for name, c := range map[string]struct {
-		arrange func(backlog, string)
+		arrange func(fixture, string)
 		state   dedupe.State
 		dec     triage.Decision
 		want    store.State
 		warning string
 	}{
 		"retry failed":     {declineOne, dedupe.StateFailed, retryAll, store.StateRetryable, "requested it again"},
-		"retry unknown":    {backlog.timeOut, dedupe.StateUnknown, retryAll, store.StateRetryable, "in flight"},
+		"retry unknown":    {fixture.timeOut, dedupe.StateUnknown, retryAll, store.StateRetryable, "in flight"},
 		"terminate failed": {declineOne, dedupe.StateFailed, terminateAll, store.StateTerminated, "requested it again"},
 		"terminate queued": {stayQueued, dedupe.StateNotSeen, terminateAll, store.StateTerminated, "no record"},
-		"resolve unknown":  {backlog.timeOut, dedupe.StateUnknown, skipSteps, store.StateCompleted, "every step"},
-		"drop messages":    {backlog.leaveUnsent, dedupe.StateCompleted, drop, store.StateCompleted, "unsent"},
+		"resolve unknown":  {fixture.timeOut, dedupe.StateUnknown, skipSteps, store.StateCompleted, "every step"},
+		"drop messages":    {fixture.leaveUnsent, dedupe.StateCompleted, drop, store.StateCompleted, "unsent"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withBacklog(t, func(t *testing.T, b backlog) {
+			withFixture(t, func(t *testing.T, b fixture) {
 				c.arrange(b, "a")
 				c.arrange(b, "b")
 				before := b.load("a")
@@ -107,25 +107,25 @@ func TestBulkDecidesAndAuditsEachListedKeyOnce(t *testing.T) {
 	}
 }
 
-func (b backlog) wantSkippedAll(list triage.BulkKeyList, dec triage.Decision) {
+func (b fixture) wantSkippedAll(list triage.BulkKeyList, dec triage.Decision) {
 	b.t.Helper()
 	if again := b.apply(b.preview(list, dec)); len(again.Records) > 0 {
 		b.t.Errorf("got %v, want every record to be skipped", ids(again.Records))
 	}
 }
 
-func TestBulkSkipsARecordThatNeedsAnOperatorOfItsOwn(t *testing.T) {
-	paidByCheck := func(b backlog, id string) {
+func TestBulkSkipsRecordsThatNeedIndividualReview(t *testing.T) {
+	paidByCheck := func(b fixture, id string) {
 		b.decline(id)
-		b.insist(id, triage.ActionTerminate)
+		b.force(id, triage.ActionTerminate)
 	}
-	importAsTerminated := func(b backlog, id string) { importFailed(b.t.Context(), b.Client, job(id)) }
-	corrupt := func(b backlog, id string) {
+	importAsTerminated := func(b fixture, id string) { importFailed(b.t.Context(), b.Client, job(id)) }
+	corrupt := func(b fixture, id string) {
 		b.decline(id)
 		b.edit(id, func(rec *store.Record) { rec.Fingerprint = "" })
 	}
 	for name, c := range map[string]struct {
-		arrange func(backlog, string)
+		arrange func(fixture, string)
 		state   dedupe.State
 		dec     triage.Decision
 		why     string
@@ -133,21 +133,21 @@ func TestBulkSkipsARecordThatNeedsAnOperatorOfItsOwn(t *testing.T) {
 		"terminated":         {paidByCheck, dedupe.StateFailed, retryAll, "is terminated, not failed"},
 		"imported as failed": {importAsTerminated, dedupe.StateFailed, retryAll, "is terminated, not failed"},
 		"failed":             {declineOne, dedupe.StateTerminated, retryAll, "is failed, not terminated"},
-		"unknown":            {backlog.timeOut, dedupe.StateFailed, retryAll, "is unknown, not failed"},
+		"unknown":            {fixture.timeOut, dedupe.StateFailed, retryAll, "is unknown, not failed"},
 		"misspelled":         {stayQueued, dedupe.StateFailed, terminateAll, "is not_seen, not failed"},
 		"corrupt":            {corrupt, dedupe.StateFailed, retryAll, "corrupt or was written by a newer version"},
-		"retry completed":    {backlog.pay, dedupe.StateCompleted, retryAll, "never runs again"},
-		"retry crashed":      {backlog.crash, dedupe.StateRetryable, retryAll, "is unknown, not retryable"},
-		"terminate crashed":  {backlog.crash, dedupe.StateUnknown, terminateAll, "may have taken effect"},
-		"terminate unknown":  {backlog.timeOut, dedupe.StateUnknown, terminateAll, "may have taken effect"},
-		"terminate partial":  {backlog.leavePartial, dedupe.StateExhausted, terminateAll, "partially completed"},
-		"terminate imported": {backlog.importAsDone, dedupe.StateCompleted, terminateAll, "imported as completed"},
-		"terminate unsent":   {backlog.leaveUnsent, dedupe.StateCompleted, terminateAll, "operation is completed"},
-		"steps left":         {backlog.timeOut, dedupe.StateUnknown, resolveAll, "steps left"},
-		"unsent messages":    {backlog.leaveUnsent, dedupe.StateCompleted, resolveAll, "unsent messages"},
+		"retry completed":    {fixture.pay, dedupe.StateCompleted, retryAll, "never runs again"},
+		"retry crashed":      {fixture.crash, dedupe.StateRetryable, retryAll, "is unknown, not retryable"},
+		"terminate crashed":  {fixture.crash, dedupe.StateUnknown, terminateAll, "may have taken effect"},
+		"terminate unknown":  {fixture.timeOut, dedupe.StateUnknown, terminateAll, "may have taken effect"},
+		"terminate partial":  {fixture.leavePartial, dedupe.StateExhausted, terminateAll, "partially completed"},
+		"terminate imported": {fixture.importAsDone, dedupe.StateCompleted, terminateAll, "imported as completed"},
+		"terminate unsent":   {fixture.leaveUnsent, dedupe.StateCompleted, terminateAll, "operation is completed"},
+		"steps left":         {fixture.timeOut, dedupe.StateUnknown, resolveAll, "steps left"},
+		"unsent messages":    {fixture.leaveUnsent, dedupe.StateCompleted, resolveAll, "unsent messages"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withBacklog(t, func(_ *testing.T, b backlog) {
+			withFixture(t, func(_ *testing.T, b fixture) {
 				c.arrange(b, "x")
 				b.wantSkipped(listOf(c.state, "x"), c.dec, c.why)
 			})
@@ -157,11 +157,11 @@ func TestBulkSkipsARecordThatNeedsAnOperatorOfItsOwn(t *testing.T) {
 
 // After the retry, the record is again in the state that the list specifies. The list predates that attempt, however,
 // so it must not authorize another retry.
-func TestASecondRunOfAListRetriesNothingThatHasRunSince(t *testing.T) {
-	for state, run := range map[dedupe.State]func(backlog, string){
-		dedupe.StateFailed: declineOne, dedupe.StateUnknown: backlog.timeOut,
+func TestReapplyingKeyListSkipsOperationsAlreadyRetried(t *testing.T) {
+	for state, run := range map[dedupe.State]func(fixture, string){
+		dedupe.StateFailed: declineOne, dedupe.StateUnknown: fixture.timeOut,
 	} {
-		withBacklog(t, func(t *testing.T, b backlog) {
+		withFixture(t, func(t *testing.T, b fixture) {
 			run(b, "x")
 			list := listOf(state, "x")
 			plan := b.preview(list, retryAll)
@@ -180,20 +180,20 @@ func TestASecondRunOfAListRetriesNothingThatHasRunSince(t *testing.T) {
 	}
 }
 
-func TestAListMustBeNewerThanItsRecordByTheSkewMargin(t *testing.T) {
+func TestKeyListMustBeNewerThanRecordByMaxClockSkew(t *testing.T) {
 	for name, c := range map[string]struct {
-		arrange func(backlog, string)
+		arrange func(fixture, string)
 		set     func(*store.Record, time.Time)
 		why     string
 	}{
-		"decision":  {backlog.timeOut, func(r *store.Record, at time.Time) { r.DecidedAt = at }, "decided it"},
-		"claim":     {backlog.timeOut, func(r *store.Record, at time.Time) { r.Lease.ClaimedAt = at }, "claimed"},
-		"heartbeat": {backlog.timeOut, func(r *store.Record, at time.Time) { r.Lease.HeartbeatAt = at }, "running"},
-		"lease":     {backlog.timeOut, func(r *store.Record, at time.Time) { r.Lease.LockedUntil = at }, "running"},
+		"decision":  {fixture.timeOut, func(r *store.Record, at time.Time) { r.DecidedAt = at }, "decided it"},
+		"claim":     {fixture.timeOut, func(r *store.Record, at time.Time) { r.Lease.ClaimedAt = at }, "claimed"},
+		"heartbeat": {fixture.timeOut, func(r *store.Record, at time.Time) { r.Lease.HeartbeatAt = at }, "running"},
+		"lease":     {fixture.timeOut, func(r *store.Record, at time.Time) { r.Lease.LockedUntil = at }, "running"},
 		"end":       {declineOne, func(r *store.Record, at time.Time) { r.EndedAt = at }, "running"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withBacklog(t, func(t *testing.T, b backlog) {
+			withFixture(t, func(t *testing.T, b fixture) {
 				c.arrange(b, "x")
 				list := listOf(b.StateOf(b.load("x")), "x")
 				boundary := list.AsOf.Add(-engine.FromClient(b.Dedupe).Rules().MaxClockSkew)
@@ -206,7 +206,7 @@ func TestAListMustBeNewerThanItsRecordByTheSkewMargin(t *testing.T) {
 	}
 }
 
-func TestAFaultyListOrDecisionChangesNothing(t *testing.T) {
+func TestBulkRejectsInvalidKeyListOrDecision(t *testing.T) {
 	var list triage.BulkKeyList
 	var dec triage.Decision
 	for name, c := range map[string]struct {
@@ -226,7 +226,7 @@ func TestAFaultyListOrDecisionChangesNothing(t *testing.T) {
 		"no name":         {func() { dec.By.Name = "" }, triage.ErrIncompleteDecision},
 		"no reason":       {func() { dec.By.Reason = "" }, triage.ErrIncompleteDecision},
 	} {
-		withBacklog(t, func(t *testing.T, b backlog) {
+		withFixture(t, func(t *testing.T, b fixture) {
 			b.decline("x")
 			list, dec = listOf(dedupe.StateFailed, "x"), retryAll
 			c.spoil()
@@ -241,11 +241,11 @@ func TestAFaultyListOrDecisionChangesNothing(t *testing.T) {
 }
 
 func TestBulkSkipsARecordThatChangesOrExpiresAfterThePreview(t *testing.T) {
-	withBacklog(t, func(t *testing.T, b backlog) {
+	withFixture(t, func(t *testing.T, b fixture) {
 		b.decline("a", "b", "old")
 		b.pay("paid")
 		plan := b.preview(listOf(dedupe.StateFailed, "a", "b", "paid"), retryAll)
-		b.insist("a", triage.ActionTerminate)
+		b.force("a", triage.ActionTerminate)
 		wantBulk(t, b.apply(plan), "[b] [paid: its state is completed, not failed a: it has changed since the preview]")
 
 		plan = b.preview(listOf(dedupe.StateFailed, "old"), retryAll)
@@ -256,8 +256,8 @@ func TestBulkSkipsARecordThatChangesOrExpiresAfterThePreview(t *testing.T) {
 	})
 }
 
-func TestAPlanMadeByHandTerminatesNothingThatMayHaveHadAnEffect(t *testing.T) {
-	withBacklog(t, func(t *testing.T, b backlog) {
+func TestHandBuiltPlanCannotTerminateRecordsWithPossibleSideEffects(t *testing.T) {
+	withFixture(t, func(t *testing.T, b fixture) {
 		b.timeOut("a")
 		b.leavePartial("b")
 		plan := triage.BulkDecision{Decision: terminateAll, Records: []store.Record{b.load("a"), b.load("b")}}
@@ -270,8 +270,8 @@ func TestAPlanMadeByHandTerminatesNothingThatMayHaveHadAnEffect(t *testing.T) {
 	})
 }
 
-func TestTheSameListContinuesAnInterruptedRun(t *testing.T) {
-	withBacklog(t, func(t *testing.T, b backlog) {
+func TestInterruptedBulkRunResumesWithSameKeyList(t *testing.T) {
+	withFixture(t, func(t *testing.T, b fixture) {
 		var all []string
 		for i := range 200 {
 			all = append(all, fmt.Sprint("refund-", i))

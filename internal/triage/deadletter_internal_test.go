@@ -10,7 +10,7 @@ import (
 
 // SQS's built-in redrive gives a message a new ID without updating the identity attribute that the worker attached. The
 // message may then run under the new ID and be dead-lettered again by SQS, so our redrive must preserve both IDs.
-func TestRedriveKeepsAnIDThatTheIdentityLacks(t *testing.T) {
+func TestRedriveAddsCurrentMessageIDToIdentity(t *testing.T) {
 	t.Parallel()
 	old := dlqmeta.RecordIdentity{Operation: "refund", ID: "first", MessageIDs: []string{"first"}}
 	back := copyForRedrive(&queue.Message{ID: "second", Identity: old.String()})

@@ -58,7 +58,7 @@ func TestImportedKeyIsADuplicateForEveryCaller(t *testing.T) {
 	}
 }
 
-func TestImportLeavesEachRecordAndResolveClosesIt(t *testing.T) {
+func TestImportLeavesExistingRecordsForOperatorToResolve(t *testing.T) {
 	t.Parallel()
 	for _, outcome := range []error{errDown, dedupe.NotCommitted(errDown), dedupe.Permanent(errDown)} {
 		d, rec := newClient(outcome)
@@ -76,7 +76,7 @@ func TestImportLeavesEachRecordAndResolveClosesIt(t *testing.T) {
 	}
 }
 
-func TestImportReportsARecordThatCameAfterThePlan(t *testing.T) {
+func TestImportReportsRecordsCreatedAfterPlanning(t *testing.T) {
 	t.Parallel()
 	d, _ := newClient(nil)
 	keys := lostKeys(3)
@@ -92,7 +92,7 @@ func TestImportReportsARecordThatCameAfterThePlan(t *testing.T) {
 	}
 }
 
-func TestImportedRecordOutlastsEveryMessageThatMayRun(t *testing.T) {
+func TestImportedRecordOutlivesAnyRunnableMessage(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
 	for window, want := range map[time.Duration]time.Duration{day: 29 * day, 90 * day: 90 * day} {
@@ -105,7 +105,7 @@ func TestImportedRecordOutlastsEveryMessageThatMayRun(t *testing.T) {
 	}
 }
 
-func TestImportWritesNothingIfSomethingIsMissing(t *testing.T) {
+func TestImportWritesNothingIfValidationOrAuditFails(t *testing.T) {
 	t.Parallel()
 	keys := lostKeys(2)
 	for name, spoil := range map[string]func(*triage.Client, *triage.ImportPlan, *triage.Actor){
@@ -128,7 +128,7 @@ func TestImportWritesNothingIfSomethingIsMissing(t *testing.T) {
 	}
 }
 
-func TestImportKeepsItsRateAndGoesOnAfterAnInterruption(t *testing.T) {
+func TestImportHonorsRateLimitAndResumesAfterInterruption(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, _ := newClient(nil)
@@ -147,7 +147,7 @@ func TestImportKeepsItsRateAndGoesOnAfterAnInterruption(t *testing.T) {
 	})
 }
 
-func TestImportStopsIfTheTrailLosesAnEntry(t *testing.T) {
+func TestImportStopsWhenAuditWriteFails(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, _ := newClient(nil)
@@ -172,24 +172,24 @@ func importFailed(ctx context.Context, d *triage.Client, keys ...dedupe.Key) tri
 
 // A duplicate request must not be reported as a payload mismatch. That error tells the client to use a new key, which
 // would pay for a completed operation a second time.
-func TestARetryThatWasTakenBackLeavesADuplicateItsResult(t *testing.T) {
+func TestImportedKeyStillDeduplicatesAfterRetryIsRevoked(t *testing.T) {
 	t.Parallel()
 	lost := lostKeys(1)[0]
 	resolutions := map[triage.Action]error{triage.ActionResolve: nil, triage.ActionTerminate: dedupe.ErrTerminated}
 	for name, reopen := range map[string]func(context.Context, *triage.Client){
 		"imported as done": func(ctx context.Context, d *triage.Client) {
 			must(importAll(ctx, d, lost))
-			insist(ctx, d, lost, triage.ActionTerminate, triage.ActionAllowRetry)
+			force(ctx, d, lost, triage.ActionTerminate, triage.ActionAllowRetry)
 		},
 		"imported as failed": func(ctx context.Context, d *triage.Client) {
 			importFailed(ctx, d, lost)
-			insist(ctx, d, lost, triage.ActionAllowRetry)
+			force(ctx, d, lost, triage.ActionAllowRetry)
 		},
 	} {
 		for action, want := range resolutions {
 			d, _ := newClient(nil)
 			reopen(t.Context(), d)
-			insist(t.Context(), d, lost, action)
+			force(t.Context(), d, lost, action)
 			reply, err := dedupe.Do(t.Context(), d.Dedupe, lost, []byte(`{}`), dedupe.AtMostOnce(),
 				func(context.Context, *dedupe.Operation) (string, error) { return "ran", nil })
 			if !errors.Is(err, want) || !reply.Skipped {
@@ -201,7 +201,7 @@ func TestARetryThatWasTakenBackLeavesADuplicateItsResult(t *testing.T) {
 
 // The producer must get ErrTerminated. ErrDuplicate would imply that the work was committed, and the error for a shared
 // operation name would recommend renaming the operation, which lets every key run again.
-func TestAProducerGetsAnImportedFailure(t *testing.T) {
+func TestStageReturnsErrTerminatedForKeyImportedAsTerminated(t *testing.T) {
 	t.Parallel()
 	d, _ := newClient(nil)
 	lost := lostKeys(1)[0]
@@ -219,7 +219,7 @@ func TestAProducerGetsAnImportedFailure(t *testing.T) {
 
 // An existing failed record is reported as unresolved. It tells the caller that placing a new order is safe, so the
 // operator must still terminate it.
-func TestAFailedImportTerminatesNewKeysAndReportsFailedRecords(t *testing.T) {
+func TestImportAsTerminatedAddsNewKeysAndReportsFailedRecords(t *testing.T) {
 	t.Parallel()
 	d, _ := newClient(dedupe.Permanent(errDown))
 	lost := lostKeys(1)[0]

@@ -17,23 +17,23 @@ import (
 // lease, the one-hour maxLatency and the clock skew.
 const searchTime = "2000-01-01T01:01:05Z"
 
-func (b backlog) timeOutAtSlowBank(id string) {
+func (b fixture) timeOutAtSlowBank(id string) {
 	b.attempt(job(id), reconcile.Lookup(time.Hour, reconcile.Step("pay", findsNothing)), failsInStep(errDown))
 }
 
-func TestAdviceOffersARetryOnlyOnceASearchCounts(t *testing.T) {
+func TestAdviceOffersRetryOnlyAfterSearchIsConclusive(t *testing.T) {
 	t.Parallel()
 	for status, c := range map[string]struct {
-		change func(backlog)
+		change func(fixture)
 		verbs  string
 	}{
-		"unknown, too early to search": {func(backlog) {}, "[resolve resolve terminate]"},
-		"unknown, lease expired": {func(b backlog) {
+		"unknown, too early to search": {func(fixture) {}, "[resolve resolve terminate]"},
+		"unknown, lease expired": {func(b fixture) {
 			b.edit("a", func(rec *store.Record) { rec.State = store.StateInProgress })
 		}, "[resolve resolve terminate]"},
-		"terminated, may still pay": {func(b backlog) { b.insist("a", triage.ActionTerminate) }, "[resolve resolve]"},
+		"terminated, may still pay": {func(b fixture) { b.force("a", triage.ActionTerminate) }, "[resolve resolve]"},
 	} {
-		withBacklog(t, func(t *testing.T, b backlog) {
+		withFixture(t, func(t *testing.T, b fixture) {
 			b.timeOutAtSlowBank("a")
 			time.Sleep(3 * time.Minute)
 			c.change(b)
@@ -57,9 +57,9 @@ func TestAdviceOffersARetryOnlyOnceASearchCounts(t *testing.T) {
 	}
 }
 
-func TestLateConfirmationOfAnEarlyTerminationOnlyStops(t *testing.T) {
+func TestEarlyTerminationConfirmedLateLeavesOutcomeUnknown(t *testing.T) {
 	t.Parallel()
-	withBacklog(t, func(t *testing.T, b backlog) {
+	withFixture(t, func(t *testing.T, b fixture) {
 		b.timeOutAtSlowBank("a")
 		rec := b.load("a")
 		dec := triage.Decision{Action: triage.ActionTerminate, By: ann, Revision: rec.Revision, Verified: true}
@@ -76,7 +76,7 @@ func TestLateConfirmationOfAnEarlyTerminationOnlyStops(t *testing.T) {
 
 func TestBulkRetrySkipsAKeyThatWasSearchedTooEarly(t *testing.T) {
 	t.Parallel()
-	withBacklog(t, func(t *testing.T, b backlog) {
+	withFixture(t, func(t *testing.T, b fixture) {
 		b.timeOutAtSlowBank("a")
 		time.Sleep(2 * time.Hour)
 		const tooEarly = "the list was made too early to show its last request; search again after " + searchTime
@@ -95,7 +95,7 @@ func TestBulkRetrySkipsAKeyThatWasSearchedTooEarly(t *testing.T) {
 func TestRecoveryWithoutMaxLatencyWarnsOfARecentAttempt(t *testing.T) {
 	t.Parallel()
 	for _, recovery := range []dedupe.Recovery{dedupe.AtMostOnce(), dedupe.SameKey(time.Hour)} {
-		withBacklog(t, func(t *testing.T, b backlog) {
+		withFixture(t, func(t *testing.T, b fixture) {
 			b.exhaust(job("a"), recovery, failsInStep(errDown))
 			time.Sleep(2 * time.Minute)
 			rec := b.load("a")
@@ -116,9 +116,9 @@ func TestRecoveryWithoutMaxLatencyWarnsOfARecentAttempt(t *testing.T) {
 
 func TestImportDoesNotCountAnEarlyTerminationAsSettled(t *testing.T) {
 	t.Parallel()
-	withBacklog(t, func(t *testing.T, b backlog) {
+	withFixture(t, func(t *testing.T, b fixture) {
 		b.timeOutAtSlowBank("a")
-		b.insist("a", triage.ActionTerminate)
+		b.force("a", triage.ActionTerminate)
 		plan := must(b.PlanImportAsTerminated(t.Context(), []dedupe.Key{job("a")}, triage.RateAndProgressOptions{}))
 		if plan.Terminated != 0 || len(plan.Unresolved) != 1 {
 			t.Errorf("got %+v, want the key to be unresolved", plan)
@@ -126,9 +126,9 @@ func TestImportDoesNotCountAnEarlyTerminationAsSettled(t *testing.T) {
 	})
 }
 
-func TestRevisionOfAnEarlyPlanEndsWhenASearchCounts(t *testing.T) {
+func TestEarlyPlanRevisionExpiresOnceSearchIsConclusive(t *testing.T) {
 	t.Parallel()
-	withBacklog(t, func(t *testing.T, b backlog) {
+	withFixture(t, func(t *testing.T, b fixture) {
 		b.timeOutAtSlowBank("a")
 		rec := b.load("a")
 		dec := triage.Decision{Action: triage.ActionTerminate, By: ann, Verified: true}

@@ -16,7 +16,7 @@ import (
 
 // Both callers of RedriveOne filter out these dead letters first, so only this test covers its own check. The
 // zero-value batch has no destination to send to.
-func TestABatchRejectsDeadLettersThatMustStay(t *testing.T) {
+func TestRedriveOneRejectsBlockedAndInvalidDeadLetters(t *testing.T) {
 	t.Parallel()
 	for fate, in := range map[triage.PredictedRedriveOutcome]triage.RedriveOptions{
 		triage.RedriveBlocked: {IncludeInvalid: true}, triage.RedriveInvalid: {},
@@ -43,7 +43,7 @@ func (singleDeadLetterSource) Close(context.Context) error { return nil }
 
 // redrive tries to redrive a dead letter for the job "x", with IncludeInvalid set. It calls the meanwhile hook between
 // the preview and the redrive.
-func (b backlog) redrive(reason string, runBy time.Time, meanwhile func()) (sent bool, err error) {
+func (b fixture) redrive(reason string, runBy time.Time, meanwhile func()) (sent bool, err error) {
 	ctx := b.t.Context()
 	identity := dlqmeta.IdentityOf(job("x"), "")
 	identity.RunDeadline = runBy
@@ -61,19 +61,19 @@ func (b backlog) redrive(reason string, runBy time.Time, meanwhile func()) (sent
 	return sent, errors.Join(err, batch.Close(ctx))
 }
 
-func TestARedriveWritesNoRecord(t *testing.T) {
+func TestRedriveDoesNotModifyRecord(t *testing.T) {
 	for name, c := range map[string]struct {
-		arrange func(backlog, string)
+		arrange func(fixture, string)
 		goes    bool // whether a dead letter with the reason Exhausted is redriven
 	}{
 		"absent":              {stayQueued, true},
-		"partially completed": {backlog.leavePartial, true},
-		"completed":           {backlog.pay, true},
-		"unknown":             {backlog.timeOut, false},
+		"partially completed": {fixture.leavePartial, true},
+		"completed":           {fixture.pay, true},
+		"unknown":             {fixture.timeOut, false},
 		"failed":              {declineOne, false},
-		"terminated":          {func(b backlog, id string) { b.insist(id, triage.ActionTerminate) }, false},
+		"terminated":          {func(b fixture, id string) { b.force(id, triage.ActionTerminate) }, false},
 	} {
-		withBacklog(t, func(t *testing.T, b backlog) {
+		withFixture(t, func(t *testing.T, b fixture) {
 			c.arrange(b, "x")
 			before := b.load("x")
 			for _, reason := range dlqmeta.Reasons() {
@@ -91,8 +91,8 @@ func TestARedriveWritesNoRecord(t *testing.T) {
 
 // A request that was dead-lettered for one of these reasons may since have been paid under a different key. The test
 // also covers a run deadline in the past, because by the time the record expires, the dead letter is old as well.
-func TestADeadLetterThatWasReplacedStaysAfterItsRecordHasExpired(t *testing.T) {
-	withBacklog(t, func(t *testing.T, b backlog) {
+func TestSupersededDeadLetterIsNotRedrivenAfterRecordExpires(t *testing.T) {
+	withFixture(t, func(t *testing.T, b fixture) {
 		for _, reason := range []string{
 			deadletter.Failed, deadletter.GivenUp, deadletter.Terminated, deadletter.OperationNameShared,
 		} {
@@ -105,10 +105,10 @@ func TestADeadLetterThatWasReplacedStaysAfterItsRecordHasExpired(t *testing.T) {
 	})
 }
 
-func TestADeadLetterStaysIfItsJobIsTerminatedAfterThePreview(t *testing.T) {
-	withBacklog(t, func(t *testing.T, b backlog) {
+func TestRedriveFailsIfJobIsTerminatedAfterPreview(t *testing.T) {
+	withFixture(t, func(t *testing.T, b fixture) {
 		b.exhaustJobs("x")
-		sent, err := b.redrive(deadletter.Exhausted, time.Time{}, func() { b.insist("x", triage.ActionTerminate) })
+		sent, err := b.redrive(deadletter.Exhausted, time.Time{}, func() { b.force("x", triage.ActionTerminate) })
 		if sent || !errors.Is(err, store.ErrConflict) {
 			t.Errorf("sent = %t, err = %v; want a conflict", sent, err)
 		}

@@ -23,7 +23,7 @@ func runsSteps(names ...string) handler {
 	}
 }
 
-func (b backlog) wantListedAs(when, status string) {
+func (b fixture) wantListedAs(when, status string) {
 	b.t.Helper()
 	listed, _, err := b.List(b.t.Context(), triage.RecordFilter{})
 	var got string
@@ -53,7 +53,7 @@ func TestRejectedStepNeedsAttentionUntilARollbackFinishesIt(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withBacklog(t, func(_ *testing.T, b backlog) {
+			withFixture(t, func(_ *testing.T, b fixture) {
 				b.Dedupe = must(dedupe.NewClient(b.store, dedupe.Config{}))
 				attempt := func(h handler) { b.attempt(job("x"), dedupe.SameKey(time.Hour), h) }
 				attempt(failsInStep(dedupe.RetryWithNewKey(errDown), "hold", "debit"))
@@ -74,9 +74,9 @@ func TestRejectedStepNeedsAttentionUntilARollbackFinishesIt(t *testing.T) {
 	}
 }
 
-func TestFailingFallbackIsNoRejectedStep(t *testing.T) {
+func TestFailingFallbackIsNotTreatedAsRejectedStep(t *testing.T) {
 	t.Parallel()
-	withBacklog(t, func(_ *testing.T, b backlog) {
+	withFixture(t, func(_ *testing.T, b fixture) {
 		b.Dedupe = must(dedupe.NewClient(b.store, dedupe.Config{}))
 		fallsBack := func(ctx context.Context, op *dedupe.Operation) (string, error) {
 			_, first := failsInStep(dedupe.NotCommitted(errDown))(ctx, op)
@@ -97,7 +97,7 @@ func TestAdviceForARejectedStepIsToRollBack(t *testing.T) {
 	for says, failure := range map[string]error{
 		"terminate it before": dedupe.NotCommitted(errDown), "first stop its workers": errDown,
 	} {
-		withBacklog(t, func(t *testing.T, b backlog) {
+		withFixture(t, func(t *testing.T, b fixture) {
 			b.Dedupe = must(dedupe.NewClient(b.store, dedupe.Config{}))
 			b.attempt(job("x"), dedupe.SameKey(time.Hour), failsInStep(failure, "hold"))
 			b.attempt(job("x"), dedupe.SameKey(time.Hour), runsSteps("charge"))

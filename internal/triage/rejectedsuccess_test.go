@@ -20,23 +20,23 @@ func TestToolsWarnAfterARejectedSuccess(t *testing.T) {
 		"AtMostOnce": dedupe.AtMostOnce(), "SameKey": dedupe.SameKey(time.Hour), "Lookup": lookupRecovery(),
 	} {
 		t.Run(name, func(t *testing.T) {
-			withBacklog(t, func(_ *testing.T, b backlog) {
+			withFixture(t, func(_ *testing.T, b fixture) {
 				b.Dedupe = must(dedupe.NewClient(b.store, dedupe.Config{MaxAttempts: maxAttempts, RedactErrors: true}))
 				b.attempt(job("x"), recovery, failsInStep(busy))
 				b.wantSuccessWarning("after a failure", false)
 				b.attempt(job("x"), recovery, runsSteps())
 				b.wantSuccessWarning("after the rejection", true)
-				b.insist("x", triage.ActionAllowRetry)
+				b.force("x", triage.ActionAllowRetry)
 				b.wantSuccessWarning("after allow-retry", true)
 				b.exhaust(job("x"), recovery, failsInStep(busy))
 				b.wantSuccessWarning("after further failures", true)
-				b.insist("x", triage.ActionResolve)
+				b.force("x", triage.ActionResolve)
 				b.wantSuccessWarning("after completion", false)
 			})
 		})
 	}
 	t.Run("declined and terminated afterward", func(t *testing.T) {
-		withBacklog(t, func(t *testing.T, b backlog) {
+		withFixture(t, func(t *testing.T, b fixture) {
 			recovery := dedupe.SameKey(time.Hour)
 			wantWarning := func(state dedupe.State) {
 				t.Helper()
@@ -49,15 +49,15 @@ func TestToolsWarnAfterARejectedSuccess(t *testing.T) {
 			}
 			b.attempt(job("x"), recovery, failsInStep(busy))
 			b.attempt(job("x"), recovery, runsSteps())
-			b.insist("x", triage.ActionAllowRetry)
+			b.force("x", triage.ActionAllowRetry)
 			b.attempt(job("x"), recovery, failsInStep(dedupe.Permanent(errors.New("insufficient funds"))))
 			wantWarning(dedupe.StateFailed)
-			b.insist("x", triage.ActionTerminate)
+			b.force("x", triage.ActionTerminate)
 			wantWarning(dedupe.StateTerminated)
 		})
 	})
 	t.Run("truncated reason and expired downstream key", func(t *testing.T) {
-		withBacklog(t, func(t *testing.T, b backlog) {
+		withFixture(t, func(t *testing.T, b fixture) {
 			recovery := dedupe.SameKey(time.Hour)
 			b.attempt(job("x"), recovery, failsInStep(errDown, longestStep))
 			b.attempt(job("x"), recovery, runsSteps())
@@ -74,7 +74,7 @@ func TestToolsWarnAfterARejectedSuccess(t *testing.T) {
 
 // wantSuccessWarning checks whether the rejected-success warning for the job "x" appears in the advice, the redrive
 // preview and the preview of each allowed decision.
-func (b backlog) wantSuccessWarning(when string, want bool) {
+func (b fixture) wantSuccessWarning(when string, want bool) {
 	b.t.Helper()
 	rec, letter := b.load("x"), b.previewExhausted(dlqmeta.IdentityOf(job("x"), ""))
 	texts := map[triage.Action]string{"inspect": b.Advise(rec).Text[0], triage.ActionRedrive: letter.Explanation}

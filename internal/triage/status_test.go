@@ -13,16 +13,16 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestOnlyAnOperationWithoutAnEffectIsAdvisedANewKey(t *testing.T) {
+func TestAdviceSuggestsNewKeyOnlyIfOperationHadNoEffect(t *testing.T) {
 	t.Parallel()
-	withBacklog(t, func(t *testing.T, b backlog) {
+	withFixture(t, func(t *testing.T, b fixture) {
 		b.attempt(job("caught"), dedupe.AtMostOnce(), dedupetest.HandlerSucceedingDespiteDecline)
 		b.attempt(job("held"), dedupe.AtMostOnce(), func(ctx context.Context, op *dedupe.Operation) (string, error) {
 			_, _ = failsInStep(dedupe.Permanent(errDown), "reserve")(ctx, op)
 			return "unpaid", nil
 		})
 		b.decline("resolved")
-		b.insist("resolved", triage.ActionResolve)
+		b.force("resolved", triage.ActionResolve)
 		for id, unpaid := range map[string]bool{"caught": true, "held": false, "resolved": false} {
 			rec := b.load(id)
 			text := strings.Join(b.Advise(rec).Text, " ")
@@ -37,14 +37,14 @@ func TestOnlyAnOperationWithoutAnEffectIsAdvisedANewKey(t *testing.T) {
 	})
 }
 
-func TestListFindsEachRecordInTheStateThatItShows(t *testing.T) {
+func TestListStateFilterMatchesDisplayedState(t *testing.T) {
 	t.Parallel()
-	withBacklog(t, func(t *testing.T, b backlog) {
+	withFixture(t, func(t *testing.T, b fixture) {
 		b.crash("crashed")
 		b.timeOut("blocked")
 		b.attempt(job("retried"), dedupe.SameKey(24*time.Hour), failsInStep(errDown))
 		b.timeOut("allowed")
-		b.insist("allowed", triage.ActionAllowRetry)
+		b.force("allowed", triage.ActionAllowRetry)
 		b.attempt(job("waiting"), dedupe.AtLeastOnce(), fails)
 		b.exhaustJobs("exhausted")
 		b.pay("paid")
@@ -52,9 +52,9 @@ func TestListFindsEachRecordInTheStateThatItShows(t *testing.T) {
 		b.pay("sent")
 		b.edit("sent", func(rec *store.Record) { rec.Role = store.RoleProduce })
 		b.decline("failed", "terminated")
-		b.insist("terminated", triage.ActionTerminate)
+		b.force("terminated", triage.ActionTerminate)
 		b.leavePartial("partial")
-		b.insist("partial", triage.ActionTerminate)
+		b.force("partial", triage.ActionTerminate)
 		for id, lease := range map[string]time.Duration{"running": time.Hour, "dead job": 0} {
 			b.attempt(job(id), dedupe.AtLeastOnce(), fails)
 			b.edit(id, func(rec *store.Record) {

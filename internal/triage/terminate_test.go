@@ -17,25 +17,25 @@ import (
 // request under a new key.
 func TestTerminateNeedsVerifiedUnlessTheRecordRulesOutAnEffect(t *testing.T) {
 	for name, c := range map[string]struct {
-		arrange func(backlog, string)
+		arrange func(fixture, string)
 		want    error
 	}{
 		"queued":              {stayQueued, nil},
 		"failed":              {declineOne, nil},
-		"exhausted":           {func(b backlog, id string) { b.exhaustJobs(id) }, nil},
-		"unknown":             {backlog.timeOut, triage.ErrIncompleteDecision},
-		"crashed":             {backlog.crash, triage.ErrIncompleteDecision},
-		"partially completed": {backlog.leavePartial, triage.ErrIncompleteDecision},
-		"imported":            {backlog.importAsDone, triage.ErrIncompleteDecision},
-		"retryable in doubt": {func(b backlog, id string) {
+		"exhausted":           {func(b fixture, id string) { b.exhaustJobs(id) }, nil},
+		"unknown":             {fixture.timeOut, triage.ErrIncompleteDecision},
+		"crashed":             {fixture.crash, triage.ErrIncompleteDecision},
+		"partially completed": {fixture.leavePartial, triage.ErrIncompleteDecision},
+		"imported":            {fixture.importAsDone, triage.ErrIncompleteDecision},
+		"retryable in doubt": {func(b fixture, id string) {
 			b.attempt(job(id), dedupe.SameKey(dedupe.Forever), failsInStep(errDown))
 		}, triage.ErrIncompleteDecision},
-		"retry allowed": {func(b backlog, id string) {
+		"retry allowed": {func(b fixture, id string) {
 			b.timeOut(id)
-			b.insist(id, triage.ActionAllowRetry)
+			b.force(id, triage.ActionAllowRetry)
 		}, triage.ErrIncompleteDecision},
 	} {
-		withBacklog(t, func(t *testing.T, b backlog) {
+		withFixture(t, func(t *testing.T, b fixture) {
 			c.arrange(b, "x")
 			time.Sleep(time.Hour)
 			rec := b.load("x")
@@ -59,10 +59,10 @@ func TestTerminateNeedsVerifiedUnlessTheRecordRulesOutAnEffect(t *testing.T) {
 }
 
 // The operator's client may be configured with a shorter dedupe window than the workers use.
-func TestATerminatedQueuedKeyOutlastsItsMessage(t *testing.T) {
+func TestTerminatedRecordOutlivesQueuedMessage(t *testing.T) {
 	const day = 24 * time.Hour
 	for window, want := range map[time.Duration]time.Duration{day: 29 * day, 90 * day: 90 * day} {
-		withBacklog(t, func(t *testing.T, b backlog) {
+		withFixture(t, func(t *testing.T, b fixture) {
 			b.Dedupe = must(dedupe.NewClient(b.store, dedupe.Config{Window: window}))
 			plan := must(b.PlanDecision(b.load("x"), terminateAll))
 			after := must(b.Decide(t.Context(), plan.Before, terminateAll))
@@ -77,11 +77,11 @@ func TestATerminatedQueuedKeyOutlastsItsMessage(t *testing.T) {
 }
 
 // A worker claims the key after the audit entry is written but before the termination is stored.
-func TestTerminatingAQueuedKeyLosesToAClaim(t *testing.T) {
-	for want, claim := range map[store.State]func(backlog, string){
-		store.StateInProgress: backlog.crash, store.StateCompleted: backlog.pay, store.StateUnknown: backlog.timeOut,
+func TestTerminatingQueuedKeyConflictsWithConcurrentClaim(t *testing.T) {
+	for want, claim := range map[store.State]func(fixture, string){
+		store.StateInProgress: fixture.crash, store.StateCompleted: fixture.pay, store.StateUnknown: fixture.timeOut,
 	} {
-		withBacklog(t, func(t *testing.T, b backlog) {
+		withFixture(t, func(t *testing.T, b fixture) {
 			b.AuditSink = sink(func(_ context.Context, e audit.Entry) error {
 				if e.Outcome == triage.OutcomeIntended {
 					claim(b, "x")
@@ -96,8 +96,8 @@ func TestTerminatingAQueuedKeyLosesToAClaim(t *testing.T) {
 	}
 }
 
-func TestTerminatingAKeyWithoutARecordWarnsAndChecksItsSpelling(t *testing.T) {
-	withBacklog(t, func(t *testing.T, b backlog) {
+func TestTerminateWithoutRecordWarnsAndValidatesKey(t *testing.T) {
+	withFixture(t, func(t *testing.T, b fixture) {
 		b.pay("expired")
 		time.Sleep(2 * rules.DefaultWindow)
 		wantWarning(t, b.Client, b.load("expired"), triage.ActionTerminate, "has expired may have run")
@@ -110,14 +110,14 @@ func TestTerminatingAKeyWithoutARecordWarnsAndChecksItsSpelling(t *testing.T) {
 	})
 }
 
-func TestAWrongImportRunsOnlyAfterItsTermination(t *testing.T) {
-	withBacklog(t, func(t *testing.T, b backlog) {
+func TestWronglyImportedKeyMustBeTerminatedBeforeRetry(t *testing.T) {
+	withFixture(t, func(t *testing.T, b fixture) {
 		b.importAsDone("x")
 		if _, err := b.PlanDecision(b.load("x"), retryAll); !errors.Is(err, dedupe.ErrNotAllowed) {
 			t.Errorf("got %v, want %v", err, dedupe.ErrNotAllowed)
 		}
 		wantWarning(t, b.Client, b.load("x"), triage.ActionTerminate, "second effect")
-		b.insist("x", triage.ActionTerminate, triage.ActionAllowRetry)
+		b.force("x", triage.ActionTerminate, triage.ActionAllowRetry)
 		ran := deliver(t.Context(), b.Client, job("x"), nil)
 		if !ran || b.load("x").Downstream.KeyEpoch <= rules.MaxLostKeyRotations {
 			t.Errorf("got %+v, want the handler to run with downstream keys that no lost record used", b.load("x"))
@@ -125,7 +125,7 @@ func TestAWrongImportRunsOnlyAfterItsTermination(t *testing.T) {
 	})
 }
 
-func TestTheRetryOfAJobThatEndedInDoubtWarnsOfItsEffect(t *testing.T) {
+func TestRetryOfTerminatedJobWarnsOfPossibleSideEffect(t *testing.T) {
 	t.Parallel()
 	d, rec := newClient(dedupe.Permanent(errDown))
 	rec.State = store.StateTerminated

@@ -20,8 +20,8 @@ import (
 const dynamoCalls = 600
 
 type (
-	datum  = types.AttributeValue
-	fields = map[string]datum
+	attrValue = types.AttributeValue
+	fields    = map[string]attrValue
 )
 
 func TestDynamoDBMatchesOtherEmulators(t *testing.T) {
@@ -29,7 +29,7 @@ func TestDynamoDBMatchesOtherEmulators(t *testing.T) {
 	url, name := endpointOf(t, "CLAIMONCE_DYNAMO_ENDPOINT")
 	table := fmt.Sprintf("differential-%d", time.Now().UnixNano())
 	w := &tableWalk{
-		pair: newPair(t, name, knownDynamo(name)), table: table,
+		differ: newDiffer(t, name, knownDynamo(name)), table: table,
 		ours:   newTable(t, dynamodb.NewFromConfig(configOf(awstest.New())), table),
 		theirs: newTable(t, dynamodb.NewFromConfig(configAt(url)), table),
 	}
@@ -73,7 +73,7 @@ func newTable(t *testing.T, client *dynamodb.Client, name string) *dynamodb.Clie
 
 // tableWalk makes the same random calls to both DynamoDB servers, using a set of 12 keys.
 type tableWalk struct {
-	*pair
+	*differ
 
 	table        string
 	ours, theirs *dynamodb.Client
@@ -106,23 +106,23 @@ func (w *tableWalk) call(kind, response, text string, keys []fields, do func(*dy
 	w.Helper()
 	ours, errOurs := do(w.ours)
 	theirs, errTheirs := do(w.theirs)
-	w.compare(kind, text, rejected(errOurs), rejected(errTheirs))
+	w.compare(kind, text, resultCode(errOurs), resultCode(errTheirs))
 	switch {
 	case errOurs != nil && errTheirs != nil:
-		w.compare(kind+"-rejection", text, rejection(errOurs), rejection(errTheirs))
+		w.compare(kind+"-rejection", text, errorDetails(errOurs), errorDetails(errTheirs))
 	case errOurs == nil && errTheirs == nil:
 		w.compare(kind+"-"+response, text, ours, theirs)
 	}
-	w.align(kind, keys)
+	w.syncItems(kind, keys)
 }
 
-// align copies the state of the given keys from awstest to the other server, so that a known difference does not cause
+// syncItems copies the state of the given keys from awstest to the other server, so that a known difference does not cause
 // further mismatches.
-func (w *tableWalk) align(kind string, keys []fields) {
+func (w *tableWalk) syncItems(kind string, keys []fields) {
 	w.Helper()
 	for _, key := range keys {
 		ours, theirs := w.read(w.ours, key), w.read(w.theirs, key)
-		if written(ours) == written(theirs) {
+		if fmtItem(ours) == fmtItem(theirs) {
 			continue
 		}
 		var err error
@@ -134,7 +134,7 @@ func (w *tableWalk) align(kind string, keys []fields) {
 		if err != nil {
 			w.Fatal(err)
 		}
-		w.compare(kind+"-stored", "stored item after the call", written(ours), written(theirs))
+		w.compare(kind+"-stored", "stored item after the call", fmtItem(ours), fmtItem(theirs))
 	}
 }
 
@@ -149,15 +149,15 @@ func (w *tableWalk) read(c *dynamodb.Client, key fields) fields {
 	return out.Item
 }
 
-// rejection formats the item returned with a failed condition, or the cancellation reasons of a transaction.
-func rejection(err error) string {
+// errorDetails formats the item returned with a failed condition, or the cancellation reasons of a transaction.
+func errorDetails(err error) string {
 	if e, ok := errors.AsType[*types.ConditionalCheckFailedException](err); ok {
-		return written(e.Item)
+		return fmtItem(e.Item)
 	}
 	if e, ok := errors.AsType[*types.TransactionCanceledException](err); ok {
 		var reasons []string
 		for _, r := range e.CancellationReasons {
-			reasons = append(reasons, aws.ToString(r.Code)+" "+written(r.Item))
+			reasons = append(reasons, aws.ToString(r.Code)+" "+fmtItem(r.Item))
 		}
 		return strings.Join(reasons, ", ")
 	}
@@ -167,18 +167,18 @@ func rejection(err error) string {
 func (w *tableWalk) put() {
 	in := &dynamodb.PutItemInput{
 		TableName: &w.table, Item: w.item(),
-		ReturnValues: choose(w.pair,
+		ReturnValues: choose(w.differ,
 			[]types.ReturnValue{types.ReturnValueNone, types.ReturnValueAllOld}),
 		ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
 	}
 	in.ConditionExpression, in.ExpressionAttributeNames, in.ExpressionAttributeValues = w.condition()
-	call := "put " + written(in.Item) + w.under(in.ConditionExpression, in.ExpressionAttributeValues)
+	call := "put " + fmtItem(in.Item) + w.fmtCond(in.ConditionExpression, in.ExpressionAttributeValues)
 	w.call("put", "response", call, []fields{keyOf(in.Item)}, func(c *dynamodb.Client) (string, error) {
 		out, err := c.PutItem(w.Context(), in)
 		if err != nil {
 			return "", err
 		}
-		return written(out.Attributes), nil
+		return fmtItem(out.Attributes), nil
 	})
 }
 
@@ -188,24 +188,24 @@ func (w *tableWalk) delete() {
 		ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
 	}
 	in.ConditionExpression, in.ExpressionAttributeNames, in.ExpressionAttributeValues = w.condition()
-	call := "delete " + written(in.Key) + w.under(in.ConditionExpression, in.ExpressionAttributeValues)
+	call := "delete " + fmtItem(in.Key) + w.fmtCond(in.ConditionExpression, in.ExpressionAttributeValues)
 	w.call("delete", "response", call, []fields{in.Key}, func(c *dynamodb.Client) (string, error) {
 		out, err := c.DeleteItem(w.Context(), in)
 		if err != nil {
 			return "", err
 		}
-		return written(out.Attributes), nil
+		return fmtItem(out.Attributes), nil
 	})
 }
 
 func (w *tableWalk) update() {
-	expression, names, given := w.change()
+	expression, names, given := w.updateExpr()
 	condition, more, others := w.condition()
 	maps.Copy(names, more)
 	maps.Copy(given, others)
 	in := &dynamodb.UpdateItemInput{
 		TableName: &w.table, Key: w.key(), UpdateExpression: &expression, ConditionExpression: condition,
-		ReturnValues: choose(w.pair, []types.ReturnValue{
+		ReturnValues: choose(w.differ, []types.ReturnValue{
 			types.ReturnValueAllNew, types.ReturnValueAllOld, types.ReturnValueUpdatedNew, types.ReturnValueUpdatedOld,
 		}),
 		ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
@@ -216,7 +216,7 @@ func (w *tableWalk) update() {
 	if len(given) > 0 {
 		in.ExpressionAttributeValues = given
 	}
-	call := fmt.Sprintf("update %s: %s, %s%s", written(in.Key), expression, in.ReturnValues, w.under(condition, given))
+	call := fmt.Sprintf("update %s: %s, %s%s", fmtItem(in.Key), expression, in.ReturnValues, w.fmtCond(condition, given))
 	kind := "update"
 	switch {
 	case !strings.Contains(expression, "SET") && !strings.Contains(expression, "ADD"):
@@ -229,7 +229,7 @@ func (w *tableWalk) update() {
 		if err != nil {
 			return "", err
 		}
-		return written(out.Attributes), nil
+		return fmtItem(out.Attributes), nil
 	})
 }
 
@@ -238,13 +238,13 @@ func (w *tableWalk) get() {
 	if w.IntN(2) == 0 {
 		in.ProjectionExpression = aws.String("pk, m.a, l[1], n")
 	}
-	w.call("get", "response", "get "+written(in.Key)+" "+aws.ToString(in.ProjectionExpression), nil,
+	w.call("get", "response", "get "+fmtItem(in.Key)+" "+aws.ToString(in.ProjectionExpression), nil,
 		func(c *dynamodb.Client) (string, error) {
 			out, err := c.GetItem(w.Context(), in)
 			if err != nil {
 				return "", err
 			}
-			return written(out.Item), nil
+			return fmtItem(out.Item), nil
 		})
 }
 
@@ -266,7 +266,7 @@ func (w *tableWalk) transact() {
 				ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
 			}})
 			keys = append(keys, keyOf(it))
-			call = append(call, "put "+written(it)+w.under(condition, given))
+			call = append(call, "put "+fmtItem(it)+w.fmtCond(condition, given))
 		default:
 			key := w.key()
 			items = append(items, types.TransactWriteItem{ConditionCheck: &types.ConditionCheck{
@@ -274,7 +274,7 @@ func (w *tableWalk) transact() {
 				ExpressionAttributeNames: names, ExpressionAttributeValues: given,
 				ReturnValuesOnConditionCheckFailure: types.ReturnValuesOnConditionCheckFailureAllOld,
 			}})
-			call = append(call, "check "+written(key)+w.under(condition, given))
+			call = append(call, "check "+fmtItem(key)+w.fmtCond(condition, given))
 		}
 	}
 	w.call("transact", "response", strings.Join(call, " and "), keys, func(c *dynamodb.Client) (string, error) {
@@ -290,14 +290,14 @@ func (w *tableWalk) query() {
 	in := dynamodb.QueryInput{
 		TableName: &w.table, ScanIndexForward: aws.Bool(w.IntN(2) == 0), Limit: aws.Int32(int32(1 + w.IntN(3))),
 		ExpressionAttributeValues: fields{
-			":pk": str(choose(w.pair, []string{"a", "b", "c", "none"})), ":x": num(w.IntN(6)),
+			":pk": str(choose(w.differ, []string{"a", "b", "c", "none"})), ":x": num(w.IntN(6)),
 		},
 	}
 	if w.IntN(2) == 0 {
 		sort, in.IndexName = "n", aws.String("by-n")
 	}
 	in.KeyConditionExpression = aws.String("pk = :pk AND " + sort +
-		choose(w.pair, []string{" = :x", " < :x", " >= :x", " BETWEEN :x AND :y"}))
+		choose(w.differ, []string{" = :x", " < :x", " >= :x", " BETWEEN :x AND :y"}))
 	if strings.Contains(*in.KeyConditionExpression, ":y") {
 		in.ExpressionAttributeValues[":y"] = num(9)
 	}
@@ -309,7 +309,7 @@ func (w *tableWalk) query() {
 		kind = "query-index"
 	}
 	call := fmt.Sprintf("query %s by %d%s, forward %t, filter %s",
-		aws.ToString(in.IndexName), *in.Limit, w.under(in.KeyConditionExpression, in.ExpressionAttributeValues),
+		aws.ToString(in.IndexName), *in.Limit, w.fmtCond(in.KeyConditionExpression, in.ExpressionAttributeValues),
 		*in.ScanIndexForward, aws.ToString(in.FilterExpression))
 	w.call(kind, "response", call, nil, func(c *dynamodb.Client) (string, error) { return w.pages(c, in) })
 }
@@ -324,8 +324,8 @@ func (w *tableWalk) pages(c *dynamodb.Client, in dynamodb.QueryInput) (string, e
 			return "", err
 		}
 		for _, it := range out.Items {
-			items = append(items, written(it))
-			order = append(order, writtenDatum(it["n"]))
+			items = append(items, fmtItem(it))
+			order = append(order, fmtValue(it["n"]))
 		}
 		if out.ScannedCount > 0 {
 			pages = append(pages, fmt.Sprintf("%d of %d", out.Count, out.ScannedCount))
@@ -347,7 +347,7 @@ func (w *tableWalk) scan() {
 	if filter, names, given := w.condition(); filter != nil {
 		in.FilterExpression, in.ExpressionAttributeNames, in.ExpressionAttributeValues = filter, names, given
 	}
-	w.call("scan", "response", "scan"+w.under(in.FilterExpression, in.ExpressionAttributeValues), nil,
+	w.call("scan", "response", "scan"+w.fmtCond(in.FilterExpression, in.ExpressionAttributeValues), nil,
 		func(c *dynamodb.Client) (string, error) {
 			out, err := c.Scan(w.Context(), in)
 			if err != nil {
@@ -355,16 +355,16 @@ func (w *tableWalk) scan() {
 			}
 			var items []string
 			for _, it := range out.Items {
-				items = append(items, written(it))
+				items = append(items, fmtItem(it))
 			}
 			return fmt.Sprintf("%s of %d", sorted(items), out.ScannedCount), nil
 		})
 }
 
-// under formats an expression and its values for failure messages.
-func (*tableWalk) under(expression *string, given fields) string {
+// fmtCond formats an expression and its values for failure messages.
+func (*tableWalk) fmtCond(expression *string, given fields) string {
 	if expression == nil {
 		return ""
 	}
-	return " if " + *expression + " with " + written(given)
+	return " if " + *expression + " with " + fmtItem(given)
 }

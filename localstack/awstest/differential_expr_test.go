@@ -11,12 +11,12 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-func str(s string) datum { return &types.AttributeValueMemberS{Value: s} }
+func str(s string) attrValue { return &types.AttributeValueMemberS{Value: s} }
 
-func num(n any) datum { return &types.AttributeValueMemberN{Value: fmt.Sprint(n)} }
+func num(n any) attrValue { return &types.AttributeValueMemberN{Value: fmt.Sprint(n)} }
 
 func (w *tableWalk) key() fields {
-	return fields{"pk": str(choose(w.pair, []string{"a", "b", "c"})), "sk": num(w.IntN(4))}
+	return fields{"pk": str(choose(w.differ, []string{"a", "b", "c"})), "sk": num(w.IntN(4))}
 }
 
 // item returns an item with a random subset of the attributes that the conditions and updates refer to.
@@ -28,11 +28,11 @@ func (w *tableWalk) item() fields {
 	}
 	for _, a := range []struct {
 		name string
-		v    datum
+		v    attrValue
 	}{
-		{"n", num(choose(w.pair, numbers))},
-		{"s", str(choose(w.pair, []string{"", "x", "xy", "z", "ü"}))},
-		{"l", &types.AttributeValueMemberL{Value: []datum{num(1), str("e")}}},
+		{"n", num(choose(w.differ, numbers))},
+		{"s", str(choose(w.differ, []string{"", "x", "xy", "z", "ü"}))},
+		{"l", &types.AttributeValueMemberL{Value: []attrValue{num(1), str("e")}}},
 		{"m", &types.AttributeValueMemberM{Value: fields{"a": num(w.IntN(3))}}},
 		{"t", &types.AttributeValueMemberSS{Value: []string{"p", "q"}}},
 		{"y", &types.AttributeValueMemberBOOL{Value: true}},
@@ -51,13 +51,13 @@ func (w *tableWalk) condition() (*string, map[string]string, fields) {
 	}
 	terms := []string{w.term()}
 	for w.IntN(3) == 0 {
-		terms = append(terms, choose(w.pair, []string{"AND", "OR", "AND NOT"}), w.term())
+		terms = append(terms, choose(w.differ, []string{"AND", "OR", "AND NOT"}), w.term())
 	}
 	expression := strings.Join(terms, " ")
 	all := fields{
 		":zero": num(0), ":one": num(1), ":big": num("9007199254740993"),
 		":x": str("x"), ":p": str("p"), ":type": str("S"),
-		":list": &types.AttributeValueMemberL{Value: []datum{num(1), str("e")}},
+		":list": &types.AttributeValueMemberL{Value: []attrValue{num(1), str("e")}},
 		":yes":  &types.AttributeValueMemberBOOL{Value: true},
 	}
 	given := fields{}
@@ -84,14 +84,14 @@ func (w *tableWalk) term() string {
 		"l = :list", "l[0] = :one", "m.a = :one", "y = :yes", "s = n", "(n = :one OR s = :x)",
 	}
 	for {
-		if term := choose(w.pair, terms); !w.known.leavesOut(term) {
+		if term := choose(w.differ, terms); !w.known.leavesOut(term) {
 			return term
 		}
 	}
 }
 
-// change returns a random update expression with up to three actions, each on a different attribute.
-func (w *tableWalk) change() (string, map[string]string, fields) {
+// updateExpr returns a random update expression with up to three actions, each on a different attribute.
+func (w *tableWalk) updateExpr() (string, map[string]string, fields) {
 	given := fields{}
 	sections := map[string][]string{}
 	attributes := []string{"n", "s", "l", "m", "t", "o"}
@@ -108,7 +108,7 @@ func (w *tableWalk) change() (string, map[string]string, fields) {
 }
 
 func (w *tableWalk) action(attribute string, given fields) (section, action string) {
-	use := func(name string, v datum) string {
+	use := func(name string, v attrValue) string {
 		given[name] = v
 		return name
 	}
@@ -124,13 +124,13 @@ func (w *tableWalk) action(attribute string, given fields) (section, action stri
 		}
 		return "REMOVE", "n"
 	case "s":
-		return "SET", "s = " + use(":text", str(choose(w.pair, []string{"", "x", "new"})))
+		return "SET", "s = " + use(":text", str(choose(w.differ, []string{"", "x", "new"})))
 	case "l":
 		switch w.IntN(3) {
 		case 0:
 			return "SET", "l = list_append(if_not_exists(l, " +
-				use(":empty", &types.AttributeValueMemberL{Value: []datum{}}) + "), " +
-				use(":more", &types.AttributeValueMemberL{Value: []datum{str("f")}}) + ")"
+				use(":empty", &types.AttributeValueMemberL{Value: []attrValue{}}) + "), " +
+				use(":more", &types.AttributeValueMemberL{Value: []attrValue{str("f")}}) + ")"
 		case 1:
 			return "SET", "l[1] = " + use(":element", num(3))
 		}
@@ -141,24 +141,24 @@ func (w *tableWalk) action(attribute string, given fields) (section, action stri
 		}
 		return "REMOVE", "m.a"
 	case "t":
-		member := &types.AttributeValueMemberSS{Value: []string{choose(w.pair, []string{"p", "q", "r"})}}
-		return choose(w.pair, []string{"ADD", "DELETE"}), "t " + use(":member", member)
+		member := &types.AttributeValueMemberSS{Value: []string{choose(w.differ, []string{"p", "q", "r"})}}
+		return choose(w.differ, []string{"ADD", "DELETE"}), "t " + use(":member", member)
 	default:
 		return "SET", "o = s"
 	}
 }
 
-// written formats an item on one line, sorting attribute names and set members. A nil item is formatted as an empty
+// fmtItem formats an item on one line, sorting attribute names and set members. A nil item is formatted as an empty
 // one.
-func written(it fields) string {
+func fmtItem(it fields) string {
 	var parts []string
 	for _, name := range slices.Sorted(maps.Keys(it)) {
-		parts = append(parts, name+":"+writtenDatum(it[name]))
+		parts = append(parts, name+":"+fmtValue(it[name]))
 	}
 	return "{" + strings.Join(parts, " ") + "}"
 }
 
-func writtenDatum(v datum) string {
+func fmtValue(v attrValue) string {
 	switch v := v.(type) {
 	case *types.AttributeValueMemberS:
 		return fmt.Sprintf("%q", v.Value)
@@ -169,11 +169,11 @@ func writtenDatum(v datum) string {
 	case *types.AttributeValueMemberSS:
 		return "set" + sorted(slices.Clone(v.Value))
 	case *types.AttributeValueMemberM:
-		return written(v.Value)
+		return fmtItem(v.Value)
 	case *types.AttributeValueMemberL:
 		var parts []string
 		for _, e := range v.Value {
-			parts = append(parts, writtenDatum(e))
+			parts = append(parts, fmtValue(e))
 		}
 		return "[" + strings.Join(parts, " ") + "]"
 	default:

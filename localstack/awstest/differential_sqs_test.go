@@ -18,27 +18,27 @@ import (
 
 const sqsCalls = 400
 
-// hidden is a visibility timeout, in seconds, that is too long to expire during a test. Time-dependent behavior is
+// longTimeout is a visibility timeout, in seconds, that is too long to expire during a test. Time-dependent behavior is
 // covered by the tests that use fake time.
-const hidden = 600
+const longTimeout = 600
 
 func TestSQSMatchesOtherEmulators(t *testing.T) {
 	t.Parallel()
 	url, name := endpointOf(t, "CLAIMONCE_SQS_ENDPOINT")
 	for kind, attrs := range map[string]map[string]string{
-		"standard": {"VisibilityTimeout": fmt.Sprint(hidden)},
-		"fifo":     {"VisibilityTimeout": fmt.Sprint(hidden), "FifoQueue": "true"},
+		"standard": {"VisibilityTimeout": fmt.Sprint(longTimeout)},
+		"fifo":     {"VisibilityTimeout": fmt.Sprint(longTimeout), "FifoQueue": "true"},
 	} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			p := newPair(t, name, knownSQS(name, kind))
+			p := newDiffer(t, name, knownSQS(name, kind))
 			queue := fmt.Sprintf("differential-%s-%d", kind, time.Now().UnixNano())
 			if kind == "fifo" {
 				queue += ".fifo"
 			}
-			ours := newSide(t, sqs.NewFromConfig(configOf(awstest.New())), queue, attrs)
-			theirs := newSide(t, sqs.NewFromConfig(configAt(url)), queue, attrs)
-			w := &queueWalk{pair: p, ours: ours, theirs: theirs, fifo: kind == "fifo", group: map[int]string{}}
+			ours := newTestQueue(t, sqs.NewFromConfig(configOf(awstest.New())), queue, attrs)
+			theirs := newTestQueue(t, sqs.NewFromConfig(configAt(url)), queue, attrs)
+			w := &queueWalk{differ: p, ours: ours, theirs: theirs, fifo: kind == "fifo", group: map[int]string{}}
 			for range sqsCalls {
 				w.step()
 			}
@@ -51,16 +51,16 @@ func TestSQSMatchesOtherEmulators(t *testing.T) {
 // keeps at most ten messages in the queue, so that a single receive must return every available message, whatever order
 // a server picks them in.
 type queueWalk struct {
-	*pair
+	*differ
 
-	ours, theirs *side
+	ours, theirs *testQueue
 	fifo         bool
 	sent         int
 	group        map[int]string // group ID by message number; FIFO queues only
 }
 
-// shared reports whether another message in m's group is also in flight.
-func (w *queueWalk) shared(m int, held []int) bool {
+// groupHasOthersInFlight reports whether another message in m's group is also in flight.
+func (w *queueWalk) groupHasOthersInFlight(m int, held []int) bool {
 	return slices.ContainsFunc(held, func(o int) bool { return o != m && w.group[o] == w.group[m] })
 }
 
@@ -72,26 +72,26 @@ func (w *queueWalk) step() {
 	case n < 7 && len(w.ours.alive) < 10:
 		w.send()
 	case n < 11:
-		w.both("receive", "receive", func(s *side) string { return s.receive(w.fifo) })
+		w.both("receive", "receive", func(s *testQueue) string { return s.receive(w.fifo) })
 	case n < 13 && len(held) > 0:
-		m := choose(w.pair, held)
-		w.both("delete", fmt.Sprintf("delete m%d", m), func(s *side) string { return s.remove(m, s.held) })
+		m := choose(w.differ, held)
+		w.both("delete", fmt.Sprintf("delete m%d", m), func(s *testQueue) string { return s.remove(m, s.held) })
 	case n < 15 && len(held) > 0:
-		m := choose(w.pair, held)
-		if w.known.leavesOut("release-of-several") && w.shared(m, held) {
+		m := choose(w.differ, held)
+		if w.known.leavesOut("release-of-several") && w.groupHasOthersInFlight(m, held) {
 			return
 		}
-		w.both("release", fmt.Sprintf("release m%d", m), func(s *side) string { return s.hide(m, s.held, 0) })
+		w.both("release", fmt.Sprintf("release m%d", m), func(s *testQueue) string { return s.hide(m, s.held, 0) })
 	case n < 16 && len(held) > 0:
-		m := choose(w.pair, held)
-		w.both("extend", fmt.Sprintf("extend m%d", m), func(s *side) string { return s.hide(m, s.held, hidden) })
+		m := choose(w.differ, held)
+		w.both("extend", fmt.Sprintf("extend m%d", m), func(s *testQueue) string { return s.hide(m, s.held, longTimeout) })
 	case n < 17 && len(gone) > 0:
-		m := choose(w.pair, gone)
-		w.both("delete-again", fmt.Sprintf("delete m%d again", m), func(s *side) string { return s.remove(m, s.gone) })
+		m := choose(w.differ, gone)
+		w.both("delete-again", fmt.Sprintf("delete m%d again", m), func(s *testQueue) string { return s.remove(m, s.gone) })
 	case n < 18 && len(released) > 0:
-		m := choose(w.pair, released)
-		w.both("extend-released", fmt.Sprintf("extend released m%d", m), func(s *side) string {
-			return s.hide(m, s.released, hidden)
+		m := choose(w.differ, released)
+		w.both("extend-released", fmt.Sprintf("extend released m%d", m), func(s *testQueue) string {
+			return s.hide(m, s.released, longTimeout)
 		})
 		// Release the message again, so that a server that accepted the extension does not diverge.
 		w.ours.hide(m, w.ours.released, 0)
@@ -99,11 +99,11 @@ func (w *queueWalk) step() {
 	case n < 19:
 		w.invalid()
 	default:
-		w.both("counts", "counts", (*side).counts)
+		w.both("counts", "counts", (*testQueue).counts)
 	}
 }
 
-func (w *queueWalk) both(kind, call string, do func(*side) string) {
+func (w *queueWalk) both(kind, call string, do func(*testQueue) string) {
 	w.Helper()
 	w.compare(kind, call, do(w.ours), do(w.theirs))
 }
@@ -119,7 +119,7 @@ func (w *queueWalk) send() {
 	}
 	kind := "send"
 	if w.fifo {
-		in.MessageGroupId = aws.String(choose(w.pair, []string{"a", "b", "c"}))
+		in.MessageGroupId = aws.String(choose(w.differ, []string{"a", "b", "c"}))
 		w.group[number] = *in.MessageGroupId
 		id := number
 		if number > 1 && w.IntN(4) == 0 && !w.known.leavesOut("send-duplicate") {
@@ -130,7 +130,7 @@ func (w *queueWalk) send() {
 	}
 	w.both(kind, fmt.Sprintf("%s m%d %s/%s",
 		kind, number, aws.ToString(in.MessageGroupId), aws.ToString(in.MessageDeduplicationId)),
-		func(s *side) string { return s.send(number, in) })
+		func(s *testQueue) string { return s.send(number, in) })
 }
 
 // invalid makes a call that breaks one rule of the API.
@@ -142,7 +142,7 @@ func (w *queueWalk) invalid() {
 	for i := range 11 {
 		eleven[fmt.Sprint("x", i)] = attr("String", "v")["x"]
 	}
-	fault := choose(w.pair, []struct {
+	fault := choose(w.differ, []struct {
 		name string
 		in   sqs.SendMessageInput
 	}{
@@ -162,11 +162,11 @@ func (w *queueWalk) invalid() {
 	if w.fifo && fault.name != "no-group" {
 		fault.in.MessageGroupId, fault.in.MessageDeduplicationId = aws.String("z"), aws.String("invalid")
 	}
-	w.both("invalid-"+fault.name, "send with "+fault.name, func(s *side) string { return s.trySend(&fault.in) })
+	w.both("invalid-"+fault.name, "send with "+fault.name, func(s *testQueue) string { return s.trySend(&fault.in) })
 }
 
-// side tracks the queue on one of the two servers. Messages are identified by the number in their body.
-type side struct {
+// testQueue tracks the queue on one of the two servers. Messages are identified by the number in their body.
+type testQueue struct {
 	t              *testing.T
 	client         *sqs.Client
 	url, spare     string          // the spare queue is the target of invalid sends and is never read
@@ -176,7 +176,7 @@ type side struct {
 	released, gone map[int]*string // last receipt handles of released and deleted messages
 }
 
-func newSide(t *testing.T, client *sqs.Client, queue string, attrs map[string]string) *side {
+func newTestQueue(t *testing.T, client *sqs.Client, queue string, attrs map[string]string) *testQueue {
 	t.Helper()
 	var urls []string
 	for _, name := range []string{queue, "spare-" + queue} {
@@ -186,28 +186,28 @@ func newSide(t *testing.T, client *sqs.Client, queue string, attrs map[string]st
 		}
 		urls = append(urls, *out.QueueUrl)
 	}
-	return &side{
+	return &testQueue{
 		t: t, client: client, url: urls[0], spare: urls[1], ids: map[string]int{}, alive: map[int]bool{},
 		held: map[int]*string{}, released: map[int]*string{}, gone: map[int]*string{},
 	}
 }
 
 // trySend sends a message that SQS would reject. It uses the spare queue in case the server accepts the message.
-func (s *side) trySend(in *sqs.SendMessageInput) string {
+func (s *testQueue) trySend(in *sqs.SendMessageInput) string {
 	call := *in
 	call.QueueUrl = &s.spare
 	_, err := s.client.SendMessage(s.t.Context(), &call)
-	return rejected(err)
+	return resultCode(err)
 }
 
 // send sends a message. It detects deduplication from the response, because SQS returns the original message's ID for a
 // duplicate.
-func (s *side) send(number int, in *sqs.SendMessageInput) string {
+func (s *testQueue) send(number int, in *sqs.SendMessageInput) string {
 	call := *in
 	call.QueueUrl = &s.url
 	out, err := s.client.SendMessage(s.t.Context(), &call)
 	if err != nil {
-		return rejected(err)
+		return resultCode(err)
 	}
 	if first, duplicate := s.ids[*out.MessageId]; duplicate {
 		return fmt.Sprintf("duplicate of m%d", first)
@@ -219,13 +219,13 @@ func (s *side) send(number int, in *sqs.SendMessageInput) string {
 
 // receive receives messages and formats the body, receive count and attribute of each. For a FIFO queue, it preserves
 // the order within each group.
-func (s *side) receive(fifo bool) string {
+func (s *testQueue) receive(fifo bool) string {
 	out, err := s.client.ReceiveMessage(s.t.Context(), &sqs.ReceiveMessageInput{
 		QueueUrl: &s.url, MaxNumberOfMessages: 10, MessageAttributeNames: []string{"All"},
 		MessageSystemAttributeNames: []types.MessageSystemAttributeName{types.MessageSystemAttributeNameAll},
 	})
 	if err != nil {
-		return rejected(err)
+		return resultCode(err)
 	}
 	groups := map[string][]string{}
 	var all []string
@@ -248,7 +248,7 @@ func (s *side) receive(fifo bool) string {
 	return sorted(all)
 }
 
-func (s *side) remove(number int, from map[int]*string) string {
+func (s *testQueue) remove(number int, from map[int]*string) string {
 	_, err := s.client.DeleteMessage(s.t.Context(),
 		&sqs.DeleteMessageInput{QueueUrl: &s.url, ReceiptHandle: from[number]})
 	if err == nil {
@@ -257,10 +257,10 @@ func (s *side) remove(number int, from map[int]*string) string {
 		delete(s.alive, number)
 		s.gone[number] = handle
 	}
-	return rejected(err)
+	return resultCode(err)
 }
 
-func (s *side) hide(number int, of map[int]*string, seconds int32) string {
+func (s *testQueue) hide(number int, of map[int]*string, seconds int32) string {
 	handle := of[number]
 	_, err := s.client.ChangeMessageVisibility(s.t.Context(), &sqs.ChangeMessageVisibilityInput{
 		QueueUrl: &s.url, ReceiptHandle: handle, VisibilityTimeout: seconds,
@@ -269,21 +269,21 @@ func (s *side) hide(number int, of map[int]*string, seconds int32) string {
 		delete(s.held, number)
 		s.released[number] = handle
 	}
-	return rejected(err)
+	return resultCode(err)
 }
 
-func (s *side) counts() string {
+func (s *testQueue) counts() string {
 	out, err := s.client.GetQueueAttributes(s.t.Context(), &sqs.GetQueueAttributesInput{
 		QueueUrl: &s.url, AttributeNames: []types.QueueAttributeName{"All"},
 	})
 	if err != nil {
-		return rejected(err)
+		return resultCode(err)
 	}
 	return out.Attributes["ApproximateNumberOfMessages"] + " visible, " +
 		out.Attributes["ApproximateNumberOfMessagesNotVisible"] + " in flight"
 }
 
-func (s *side) numbers(of map[int]*string) []int {
+func (s *testQueue) numbers(of map[int]*string) []int {
 	var list []int
 	for n := range s.sentUpTo() {
 		if of[n] != nil {
@@ -295,7 +295,7 @@ func (s *side) numbers(of map[int]*string) []int {
 
 // sentUpTo returns one more than the highest message number. Iterating up to it, rather than over a map, ensures that a
 // given seed always produces the same calls.
-func (s *side) sentUpTo() int {
+func (s *testQueue) sentUpTo() int {
 	top := 0
 	for _, n := range s.ids {
 		top = max(top, n)

@@ -25,12 +25,12 @@ import (
 // responses. When they differ, the AWS documentation is the authority: either fix awstest, or list the difference and
 // its reason in knownSQS or knownDynamo.
 
-// known maps each kind of response in which a server is known to differ from AWS to the reason. To keep the list
+// knownDiffs maps each kind of response in which a server is known to differ from AWS to the reason. To keep the list
 // accurate, the test fails if a listed difference is never observed, unless the reason begins with "sometimes". If the
 // reason begins with "left out", the test skips those calls, because they would make the server's state diverge.
-type known map[string]string
+type knownDiffs map[string]string
 
-func (k known) leavesOut(kind string) bool { return strings.HasPrefix(k[kind], "left out") }
+func (k knownDiffs) leavesOut(kind string) bool { return strings.HasPrefix(k[kind], "left out") }
 
 // endpointOf reads a server's URL from an environment variable and identifies the emulator from its response to a plain
 // GET. For example, moto reveals its HTTP library in the Server header.
@@ -72,26 +72,26 @@ func configAt(url string) aws.Config {
 	}
 }
 
-// pair compares the responses of awstest with those of the other server.
-type pair struct {
+// differ compares the responses of awstest with those of the other server.
+type differ struct {
 	*testing.T
 	*rand.Rand
 
 	other   string
-	known   known
+	known   knownDiffs
 	met     map[string]bool
 	history []string
 }
 
-func newPair(t *testing.T, other string, known known) *pair {
+func newDiffer(t *testing.T, other string, known knownDiffs) *differ {
 	t.Helper()
 	n := 1 + basetest.FirstSeed(t)
 	t.Logf("comparing awstest with %s", other)
-	return &pair{T: t, Rand: rand.New(rand.NewPCG(n, 0)), other: other, known: known, met: map[string]bool{}}
+	return &differ{T: t, Rand: rand.New(rand.NewPCG(n, 0)), other: other, known: known, met: map[string]bool{}}
 }
 
 // compare stops the test at the first unexpected difference, because later ones would only be consequences of it.
-func (p *pair) compare(kind, call, ours, theirs string) {
+func (p *differ) compare(kind, call, ours, theirs string) {
 	p.Helper()
 	p.history = append(p.history, call+" → "+ours)
 	switch {
@@ -105,7 +105,7 @@ func (p *pair) compare(kind, call, ours, theirs string) {
 }
 
 // finish fails the test if a listed difference no longer occurs.
-func (p *pair) finish() {
+func (p *differ) finish() {
 	p.Helper()
 	if os.Getenv("CLAIMONCE_SEED") != "" {
 		return // A different seed may not trigger every known difference.
@@ -117,10 +117,10 @@ func (p *pair) finish() {
 	}
 }
 
-func choose[X any](p *pair, list []X) X { return list[p.IntN(len(list))] }
+func choose[X any](p *differ, list []X) X { return list[p.IntN(len(list))] }
 
-// rejected formats err as its error code without the service prefix or "Exception" suffix, or as "ok" if err is nil.
-func rejected(err error) string {
+// resultCode formats err as its error code without the service prefix or "Exception" suffix, or as "ok" if err is nil.
+func resultCode(err error) string {
 	if err == nil {
 		return "ok"
 	}
@@ -141,8 +141,8 @@ func sorted(list []string) string {
 // For message attributes, see
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-message-metadata.html. For errors, see
 // each operation's page under https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/.
-func knownSQS(server, queue string) known {
-	both := known{
+func knownSQS(server, queue string) knownDiffs {
+	both := knownDiffs{
 		"invalid-eleven-attributes": "accepts more than ten attributes",
 		"invalid-empty-attribute":   "accepts attributes without a value",
 		"invalid-no-number":         "accepts a non-numeric Number attribute",
@@ -156,7 +156,7 @@ func knownSQS(server, queue string) known {
 	}
 	switch server {
 	case "ministack":
-		maps.Copy(both, known{
+		maps.Copy(both, knownDiffs{
 			"invalid-type-of-attribute": "accepts any attribute type",
 			"delete-again":              "rejects a repeated delete, which SQS accepts",
 		})
@@ -165,7 +165,7 @@ func knownSQS(server, queue string) known {
 		}
 		return both
 	case "moto":
-		maps.Copy(both, known{
+		maps.Copy(both, knownDiffs{
 			"invalid-empty-body":        "accepts empty bodies",
 			"invalid-control-character": "accepts characters that XML forbids",
 		})
@@ -182,7 +182,7 @@ func knownSQS(server, queue string) known {
 // https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/Expressions.OperatorsAndFunctions.html.
 // That page defines size as a string's length, without specifying bytes or characters; awstest counts bytes. For
 // updates, see Expressions.UpdateExpressions.html and API_UpdateItem.html.
-func knownDynamo(server string) known {
+func knownDynamo(server string) knownDiffs {
 	const (
 		absent     = "left out: treats two missing attributes as equal, but they should never compare equal"
 		characters = "left out: counts characters instead of bytes"
@@ -193,7 +193,7 @@ func knownDynamo(server string) known {
 	)
 	switch server {
 	case "ministack":
-		return known{
+		return knownDiffs{
 			"s = n":                   absent,
 			"size(s) > :one":          characters,
 			"38-digits":               "left out: rounds sums to 28 digits",
@@ -208,7 +208,7 @@ func knownDynamo(server string) known {
 			"update-take-UPDATED_OLD": whole,
 		}
 	case "moto":
-		return known{
+		return knownDiffs{
 			"s = n":                   absent,
 			"size(s) > :one":          "left out: returns status 500 if the attribute is missing",
 			"size(l) > :one":          "left out: returns status 500 if the attribute is missing",
@@ -226,7 +226,7 @@ func knownDynamo(server string) known {
 			"update-take-UPDATED_OLD": whole,
 		}
 	case "dynalite":
-		return known{
+		return knownDiffs{
 			"s = n":                    absent,
 			"size(s) > :one":           characters,
 			"l = :list":                "left out: never treats two lists as equal",

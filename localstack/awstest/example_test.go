@@ -90,7 +90,7 @@ func work(ctx context.Context, client *sqs.Client, queue string, handle func(bod
 
 // A handler outlasts the 30-second visibility timeout, so its message is handled twice. In fake time, the wait is
 // instant.
-func TestWorkerInFakeTime(t *testing.T) {
+func TestSlowHandlerCausesRedeliveryInFakeTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t) // must be created inside the bubble

@@ -29,7 +29,7 @@ type refund struct {
 // This test runs a complete worker in fake time. The same refund is requested twice, the provider takes longer than the
 // visibility timeout, and the response to the completion write is lost. Even so, the provider is called only once and
 // the queue ends up empty.
-func TestRefundWorker(t *testing.T) {
+func TestWorkerPaysDuplicateRefundOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		server := awstest.New() // created inside the bubble so that it uses the bubble's clock

@@ -26,13 +26,13 @@ func (h *harness) withoutRetries() {
 	h.sqs, h.dynamo = sqs.NewFromConfig(h.cfg), dynamodb.NewFromConfig(h.cfg)
 }
 
-func TestFailBeforeAppliesNothing(t *testing.T) {
+func TestFailBeforeDoesNotApplyCall(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	h.withoutRetries()
 	h.table("tbl")
 	h.server.Inject(awstest.FailBefore("PutItem", 500, "InternalServerError").Once())
-	typed[*ddbtypes.InternalServerError](t, h.put(t.Context(), "tbl", "k"))
+	wantErrType[*ddbtypes.InternalServerError](t, h.put(t.Context(), "tbl", "k"))
 	if h.has("tbl", "k", true) {
 		t.Error("the item was written")
 	}
@@ -41,26 +41,26 @@ func TestFailBeforeAppliesNothing(t *testing.T) {
 	q := h.queue("q")
 	h.server.Inject(awstest.FailBefore("SendMessage", 400, "QueueDoesNotExist").Once())
 	_, err := h.trySend(q, "m")
-	typed[*types.QueueDoesNotExist](t, err)
+	wantErrType[*types.QueueDoesNotExist](t, err)
 	h.server.Inject(awstest.FailBefore("SendMessage", http.StatusForbidden, "AccessDeniedException").Once())
 	_, err = h.trySend(q, "m")
-	coded(t, err, "AccessDeniedException", "injected")
+	wantErrCode(t, err, "AccessDeniedException", "injected")
 	h.wantCounts(q, "0/0/0")
 }
 
-func TestFailAfterAppliesAll(t *testing.T) {
+func TestFailAfterAppliesCall(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	h.withoutRetries()
 	h.table("tbl")
 	h.server.Inject(awstest.FailAfter("PutItem", 500, "InternalServerError").Once())
-	typed[*ddbtypes.InternalServerError](t, h.put(t.Context(), "tbl", "k"))
+	wantErrType[*ddbtypes.InternalServerError](t, h.put(t.Context(), "tbl", "k"))
 	if !h.has("tbl", "k", true) {
 		t.Error("the item was not written")
 	}
 }
 
-func TestFaultWithFields(t *testing.T) {
+func TestFaultIncludesErrorFields(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	h.table("tbl")
@@ -86,7 +86,7 @@ func eachTransport(t *testing.T, f func(t *testing.T, h *harness)) {
 	})
 	t.Run("socket", func(t *testing.T) {
 		t.Parallel()
-		h := overSocket(t)
+		h := newSocketHarness(t)
 		h.withoutRetries()
 		f(t, h)
 	})
@@ -97,7 +97,7 @@ func TestDropResponseAppliesAndBreaksTheConnection(t *testing.T) {
 		t.Helper()
 		h.table("tbl")
 		h.server.Inject(awstest.DropResponse("PutItem").Once())
-		broken(t, h.put(t.Context(), "tbl", "k"))
+		wantConnError(t, h.put(t.Context(), "tbl", "k"))
 		if !h.has("tbl", "k", true) {
 			t.Error("the item was not written")
 		}
@@ -105,26 +105,26 @@ func TestDropResponseAppliesAndBreaksTheConnection(t *testing.T) {
 		h.send(q, "m")
 		h.server.Inject(awstest.DropResponse("ReceiveMessage").Once())
 		_, err := h.tryReceive(t.Context(), q)
-		broken(t, err)
+		wantConnError(t, err)
 		h.wantCounts(q, "0/1/0") // The message is in flight although the client never got it.
 		h.must(h.put(t.Context(), "tbl", "k2"))
 	})
 }
 
-func TestDropRequestAppliesNothing(t *testing.T) {
+func TestDropRequestDoesNotApplyCall(t *testing.T) {
 	eachTransport(t, func(t *testing.T, h *harness) {
 		t.Helper()
 		h.table("tbl")
 		h.server.Inject(awstest.DropRequest("PutItem").Once())
-		broken(t, h.put(t.Context(), "tbl", "k"))
+		wantConnError(t, h.put(t.Context(), "tbl", "k"))
 		if h.has("tbl", "k", true) {
 			t.Error("the item was written")
 		}
 	})
 }
 
-// broken checks that err is a connection error that the SDK would retry, rather than an API error.
-func broken(t *testing.T, err error) {
+// wantConnError checks that err is a connection error that the SDK would retry, rather than an API error.
+func wantConnError(t *testing.T, err error) {
 	t.Helper()
 	if err == nil {
 		t.Error("got a response, want a broken connection")
@@ -135,15 +135,15 @@ func broken(t *testing.T, err error) {
 	}
 }
 
-func TestThrottleIsWhatTheServiceSays(t *testing.T) {
+func TestThrottleReturnsServiceSpecificError(t *testing.T) {
 	bubble(t, func(h *harness) {
 		h.table("tbl")
 		q := h.queue("q")
 		remove := h.server.Inject(awstest.Throttle(""))
 		err := h.put(h.Context(), "tbl", "k")
-		typed[*ddbtypes.ProvisionedThroughputExceededException](h.T, err)
+		wantErrType[*ddbtypes.ProvisionedThroughputExceededException](h.T, err)
 		_, sendErr := h.trySend(q, "m")
-		coded(h.T, sendErr, "ThrottlingException", "")
+		wantErrCode(h.T, sendErr, "ThrottlingException", "")
 		for _, err := range []error{err, sendErr} {
 			if !retry.NewStandard().IsErrorRetryable(err) {
 				h.Errorf("the SDK does not retry %v", err)
@@ -178,7 +178,7 @@ func TestDelayWaitsBeforeAndAfter(t *testing.T) {
 	})
 }
 
-func TestDelayAndAClientThatGivesUp(t *testing.T) {
+func TestClientTimeoutInterruptsDelay(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		before, after time.Duration
@@ -272,11 +272,11 @@ func TestFailEntriesNeedsABatch(t *testing.T) {
 	q := h.queue("q")
 	h.server.Inject(awstest.FailEntries("SendMessage", false, 0))
 	_, err := h.trySend(q, "m")
-	coded(t, err, "InvalidFault", "SendMessage")
+	wantErrCode(t, err, "InvalidFault", "SendMessage")
 	h.wantCounts(q, "0/0/0")
 }
 
-func TestFaultsHitInTheOrderOfTheirInjection(t *testing.T) {
+func TestFaultsFireInInjectionOrder(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	h.withoutRetries()
@@ -290,15 +290,15 @@ func TestFaultsHitInTheOrderOfTheirInjection(t *testing.T) {
 	remove := inject("Second", 0)
 	inject("Third", 1)
 	for _, want := range []string{"First", "First", "Second", "Second"} {
-		coded(t, h.put(t.Context(), "tbl", "k"), want, "")
+		wantErrCode(t, h.put(t.Context(), "tbl", "k"), want, "")
 	}
 	remove()
 	remove() // A second call is a no-op.
-	coded(t, h.put(t.Context(), "tbl", "k"), "Third", "")
+	wantErrCode(t, h.put(t.Context(), "tbl", "k"), "Third", "")
 	h.must(h.put(t.Context(), "tbl", "k"))
 }
 
-func TestFaultHitsWhatItMatches(t *testing.T) {
+func TestFaultFiresOnlyOnMatchingCalls(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	h.withoutRetries()
@@ -314,7 +314,7 @@ func TestFaultHitsWhatItMatches(t *testing.T) {
 	if h.has("tbl", "bad", true) {
 		t.Error("the item exists before it was written")
 	}
-	coded(t, h.put(t.Context(), "tbl", "bad"), "Injected", "")
+	wantErrCode(t, h.put(t.Context(), "tbl", "bad"), "Injected", "")
 	h.must(h.put(t.Context(), "tbl", "bad"))
 	if got, want := strings.Join(asked, ", "), "dynamodb PutItem, dynamodb PutItem"; got != want {
 		t.Errorf("Match was called for %s, want %s", got, want)
@@ -322,7 +322,7 @@ func TestFaultHitsWhatItMatches(t *testing.T) {
 }
 
 // A Match function can remove its own fault and inject another, which takes effect on the next call.
-func TestFaultIsChangedWhileItMatches(t *testing.T) {
+func TestMatchFuncCanRemoveAndInjectFaults(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	h.withoutRetries()
@@ -336,10 +336,10 @@ func TestFaultIsChangedWhileItMatches(t *testing.T) {
 	}
 	remove = h.server.Inject(f)
 	h.must(h.put(t.Context(), "tbl", "k")) // The first fault is removed before it can fire.
-	coded(t, h.put(t.Context(), "tbl", "k"), "Second", "")
+	wantErrCode(t, h.put(t.Context(), "tbl", "k"), "Second", "")
 }
 
-func TestFaultHitsExactlyItsTimesUnderConcurrency(t *testing.T) {
+func TestFaultRespectsTimesLimitUnderConcurrency(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	h.withoutRetries()

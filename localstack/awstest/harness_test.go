@@ -133,22 +133,22 @@ func (h *harness) send(url, body string, change ...func(*sqs.SendMessageInput)) 
 	return out
 }
 
-type receiving = func(*sqs.ReceiveMessageInput)
+type receiveOpt = func(*sqs.ReceiveMessageInput)
 
-func atMost(n int32) receiving {
+func atMost(n int32) receiveOpt {
 	return func(in *sqs.ReceiveMessageInput) { in.MaxNumberOfMessages = n }
 }
 
-func longPoll(seconds int32) receiving {
+func longPoll(seconds int32) receiveOpt {
 	return func(in *sqs.ReceiveMessageInput) { in.WaitTimeSeconds = seconds }
 }
 
-func hiddenFor(seconds int32) receiving {
+func hiddenFor(seconds int32) receiveOpt {
 	return func(in *sqs.ReceiveMessageInput) { in.VisibilityTimeout = seconds }
 }
 
 // tryReceive receives up to ten messages with all their attributes, unless the options in change override that.
-func (h *harness) tryReceive(ctx context.Context, url string, change ...receiving) ([]types.Message, error) {
+func (h *harness) tryReceive(ctx context.Context, url string, change ...receiveOpt) ([]types.Message, error) {
 	in := &sqs.ReceiveMessageInput{
 		QueueUrl: &url, MaxNumberOfMessages: 10, MessageAttributeNames: []string{"All"},
 		MessageSystemAttributeNames: []types.MessageSystemAttributeName{types.MessageSystemAttributeNameAll},
@@ -163,7 +163,7 @@ func (h *harness) tryReceive(ctx context.Context, url string, change ...receivin
 	return out.Messages, nil
 }
 
-func (h *harness) receive(url string, change ...receiving) []types.Message {
+func (h *harness) receive(url string, change ...receiveOpt) []types.Message {
 	h.Helper()
 	got, err := h.tryReceive(h.Context(), url, change...)
 	if err != nil {
@@ -173,7 +173,7 @@ func (h *harness) receive(url string, change ...receiving) []types.Message {
 }
 
 // one receives exactly one message.
-func (h *harness) one(url string, change ...receiving) types.Message {
+func (h *harness) one(url string, change ...receiveOpt) types.Message {
 	h.Helper()
 	got := h.receive(url, change...)
 	if len(got) != 1 {
@@ -197,7 +197,7 @@ func bodies(list []types.Message) []string {
 	return out
 }
 
-func receives(m types.Message) int {
+func receiveCount(m types.Message) int {
 	n, _ := strconv.Atoi(m.Attributes["ApproximateReceiveCount"])
 	return n
 }
@@ -257,8 +257,8 @@ func (h *harness) has(table, pk string, consistent bool) bool {
 // queueName returns the last path segment of a queue URL.
 func queueName(url string) string { return url[strings.LastIndexByte(url, '/')+1:] }
 
-// typed checks that err wraps an SDK error of type E.
-func typed[E error](t *testing.T, err error) {
+// wantErrType checks that err wraps an SDK error of type E.
+func wantErrType[E error](t *testing.T, err error) {
 	t.Helper()
 	if _, ok := errors.AsType[E](err); !ok {
 		var want E
@@ -266,8 +266,8 @@ func typed[E error](t *testing.T, err error) {
 	}
 }
 
-// coded checks that err is an API error with the given code and that its text contains message.
-func coded(t *testing.T, err error, code, message string) {
+// wantErrCode checks that err is an API error with the given code and that its text contains message.
+func wantErrCode(t *testing.T, err error, code, message string) {
 	t.Helper()
 	e, ok := errors.AsType[smithy.APIError](err)
 	if !ok || e.ErrorCode() != code || !strings.Contains(e.ErrorMessage(), message) {

@@ -31,7 +31,7 @@ func states(messages []awstest.Message) string {
 	return strings.Join(all, ", ")
 }
 
-func TestQueueIsLookedAtWithoutReceiving(t *testing.T) {
+func TestMessagesInspectsQueueWithoutReceiving(t *testing.T) {
 	bubble(t, func(h *harness) {
 		if q := h.server.Messages("q"); q != nil {
 			h.Errorf("got %v for a queue that does not exist", q)
@@ -77,7 +77,7 @@ func TestQueueIsLookedAtWithoutReceiving(t *testing.T) {
 	})
 }
 
-func TestCalls(t *testing.T) {
+func TestCallsAreRecordedUntilReset(t *testing.T) {
 	bubble(t, func(h *harness) {
 		h.table("tbl")
 		q := h.queue("q")
@@ -135,7 +135,7 @@ func TestCallsAreBoundedAndCounted(t *testing.T) {
 	}
 }
 
-func TestUsage(t *testing.T) {
+func TestUsageReportsConsumedCapacity(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	h.table("tbl")
@@ -143,7 +143,7 @@ func TestUsage(t *testing.T) {
 	_, err := h.dynamo.PutItem(t.Context(), &dynamodb.PutItemInput{
 		TableName: aws.String("tbl"), Item: item("k"), ConditionExpression: aws.String("attribute_not_exists(pk)"),
 	})
-	typed[*ddbtypes.ConditionalCheckFailedException](t, err)
+	wantErrType[*ddbtypes.ConditionalCheckFailedException](t, err)
 	h.has("tbl", "k", true)
 	h.has("tbl", "k", false)
 	if got, want := h.server.Usage("tbl"), (awstest.Usage{Read: 1.5, Write: 2, Requests: 4}); got != want {
@@ -219,7 +219,7 @@ func TestRegionAndAccount(t *testing.T) {
 	}
 }
 
-func TestTableIsLookedAtWithoutACall(t *testing.T) {
+func TestItemsInspectsTableWithoutAPICall(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	if h.server.Items("tbl") != nil {

@@ -30,8 +30,8 @@ func listen(t *testing.T, server *awstest.Server) *awstest.Listener {
 	return l
 }
 
-// overSocket returns a harness whose clients connect over a TCP socket.
-func overSocket(t *testing.T) *harness {
+// newSocketHarness returns a harness whose clients connect over a TCP socket.
+func newSocketHarness(t *testing.T) *harness {
 	t.Helper()
 	server := awstest.New()
 	cfg := configOf(server)
@@ -42,9 +42,9 @@ func overSocket(t *testing.T) *harness {
 	return harnessOf(t, server, cfg)
 }
 
-func TestListenServesTheSameServer(t *testing.T) {
+func TestSocketAndMemoryClientsShareState(t *testing.T) {
 	t.Parallel()
-	h := overSocket(t)
+	h := newSocketHarness(t)
 	q := h.queue("q")
 	if !strings.HasPrefix(q, "http://127.0.0.1:") {
 		t.Errorf("got queue URL %s, want the listener's host", q)
@@ -65,7 +65,7 @@ func TestListenRejectsABadAddress(t *testing.T) {
 	}
 }
 
-func TestListenWithoutAHostIsOnLoopback(t *testing.T) {
+func TestListenDefaultsToLoopback(t *testing.T) {
 	t.Parallel()
 	l, err := awstest.New().Listen(":0")
 	if err != nil {
@@ -77,7 +77,7 @@ func TestListenWithoutAHostIsOnLoopback(t *testing.T) {
 	}
 }
 
-func TestListenerCloseEndsCallsAndKeepsTheData(t *testing.T) {
+func TestListenerCloseAbortsCallsAndPreservesData(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()
 	memory := harnessOf(t, server, configOf(server))
@@ -116,7 +116,7 @@ func TestListenerCloseEndsCallsAndKeepsTheData(t *testing.T) {
 	memory.wantBodies(memory.receive(q), "m")
 }
 
-func TestClientThatGoesAwayTakesNoMessage(t *testing.T) {
+func TestDisconnectedClientDoesNotConsumeMessage(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	q := h.queue("q")
@@ -138,12 +138,12 @@ func TestClientThatGoesAwayTakesNoMessage(t *testing.T) {
 	<-ended // The server notices the disconnect long before the 20-second poll would time out.
 	remove()
 	h.send(q, "m")
-	if m := h.one(q); receives(m) != 1 {
-		t.Errorf("got receive count %d, want 1", receives(m))
+	if m := h.one(q); receiveCount(m) != 1 {
+		t.Errorf("got receive count %d, want 1", receiveCount(m))
 	}
 }
 
-func TestHealth(t *testing.T) {
+func TestHealthEndpointReportsBothServices(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()
 	get := func(method, path string) (int, string) {
@@ -192,7 +192,7 @@ func read(t *testing.T, resp *http.Response) string {
 	return string(data)
 }
 
-func TestRequestsThatNoServiceKnows(t *testing.T) {
+func TestUnknownAndMalformedRequestsAreRejected(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()
 	for name, c := range map[string]struct{ target, body, want string }{
@@ -211,7 +211,7 @@ func TestRequestsThatNoServiceKnows(t *testing.T) {
 	}
 }
 
-func TestHugeBody(t *testing.T) {
+func TestOversizedBodyIsRejected(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()
 	huge := bytes.Repeat([]byte(" "), 17<<20+1)
@@ -221,7 +221,7 @@ func TestHugeBody(t *testing.T) {
 		},
 		"handler": func() (int, string) {
 			return post(t, server.Client(), "http://aws.invalid",
-				"AmazonSQS.SendMessage", io.LimitReader(endless{}, 1<<25))
+				"AmazonSQS.SendMessage", io.LimitReader(endlessReader{}, 1<<25))
 		},
 	} {
 		status, body := do()
@@ -234,10 +234,10 @@ func TestHugeBody(t *testing.T) {
 	}
 }
 
-// endless is an infinite stream of spaces, used for a request body of unknown length.
-type endless struct{}
+// endlessReader is an infinite stream of spaces, used for a request body of unknown length.
+type endlessReader struct{}
 
-func (endless) Read(p []byte) (int, error) {
+func (endlessReader) Read(p []byte) (int, error) {
 	for i := range p {
 		p[i] = ' '
 	}

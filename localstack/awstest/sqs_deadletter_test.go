@@ -13,16 +13,16 @@ func redriveTo(arn string, count any) string {
 	return fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":%v}`, arn, count)
 }
 
-// withDead creates a work queue and its dead-letter queue. The work queue has a maxReceiveCount of 2 and a 10-second
+// queueWithDLQ creates a work queue and its dead-letter queue. The work queue has a maxReceiveCount of 2 and a 10-second
 // visibility timeout.
-func (h *harness) withDead() (work, dead string) {
+func (h *harness) queueWithDLQ() (work, dead string) {
 	h.Helper()
 	dead = h.queue("dead")
 	return h.queue("work", "VisibilityTimeout", "10", "RedrivePolicy", redriveTo(h.arn(dead), 2)), dead
 }
 
-// wear receives a message maxReceiveCount times, then polls once more so that it moves to the dead-letter queue.
-func (h *harness) wear(work string) {
+// exhaustReceives receives a message maxReceiveCount times, then polls once more so that it moves to the dead-letter queue.
+func (h *harness) exhaustReceives(work string) {
 	h.Helper()
 	for range 2 {
 		h.one(work)
@@ -31,9 +31,9 @@ func (h *harness) wear(work string) {
 	h.wantBodies(h.receive(work))
 }
 
-func TestDeadLetterNeedsARedeliveryToMove(t *testing.T) {
+func TestMessageIsNotDeadLetteredUntilNextReceive(t *testing.T) {
 	bubble(t, func(h *harness) {
-		work, dead := h.withDead()
+		work, dead := h.queueWithDLQ()
 		h.send(work, "m")
 		for range 2 {
 			h.one(work)
@@ -48,9 +48,9 @@ func TestDeadLetterNeedsARedeliveryToMove(t *testing.T) {
 	})
 }
 
-func TestDeadLetterIsNotMadeWhileInFlight(t *testing.T) {
+func TestInFlightMessageIsNotDeadLettered(t *testing.T) {
 	bubble(t, func(h *harness) {
-		work, dead := h.withDead()
+		work, dead := h.queueWithDLQ()
 		h.send(work, "m")
 		h.one(work)
 		time.Sleep(10 * time.Second)
@@ -64,24 +64,24 @@ func TestDeadLetterIsNotMadeWhileInFlight(t *testing.T) {
 	})
 }
 
-func TestDeadLetterExpiresByTheTimeItWasFirstSent(t *testing.T) {
+func TestDeadLetterRetentionStartsAtOriginalSendTime(t *testing.T) {
 	bubble(t, func(h *harness) {
-		work, dead := h.withDead()
+		work, dead := h.queueWithDLQ()
 		h.must(h.setAttributes(dead, "MessageRetentionPeriod", "3600"))
 		h.send(work, "m")
 		time.Sleep(59 * time.Minute)
-		h.wear(work) // takes 20 seconds
+		h.exhaustReceives(work) // takes 20 seconds
 		h.wantCounts(dead, "1/0/0")
 		time.Sleep(40 * time.Second)
 		h.wantCounts(dead, "0/0/0")
 	})
 }
 
-func TestDeadLetterWakesALongPollOfItsQueue(t *testing.T) {
+func TestDeadLetterWakesLongPollOnDLQ(t *testing.T) {
 	bubble(t, func(h *harness) {
-		work, dead := h.withDead()
+		work, dead := h.queueWithDLQ()
 		h.send(work, "m")
-		got, took := h.polled(dead, func() {
+		got, took := h.longPollWhile(dead, func() {
 			for range 2 {
 				h.one(work, hiddenFor(1))
 				time.Sleep(time.Second)
@@ -95,7 +95,7 @@ func TestDeadLetterWakesALongPollOfItsQueue(t *testing.T) {
 	})
 }
 
-func TestRedrivePolicyIsChecked(t *testing.T) {
+func TestRedrivePolicyIsValidated(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	dead, fifo := h.queue("dead"), h.queue("dead.fifo", "FifoQueue", "true")
@@ -113,13 +113,13 @@ func TestRedrivePolicyIsChecked(t *testing.T) {
 		if err := h.create("work", "RedrivePolicy", policy); err == nil {
 			t.Errorf("%s: invalid policy was accepted", name)
 		} else {
-			coded(t, err, "InvalidParameterValue", "RedrivePolicy")
+			wantErrCode(t, err, "InvalidParameterValue", "RedrivePolicy")
 		}
 	}
 	// maxReceiveCount means the same whether it is a JSON string or a number.
 	work := h.queue("work", "RedrivePolicy", redriveTo(h.arn(dead), `"3"`))
 	h.queue("work", "RedrivePolicy", redriveTo(h.arn(dead), 3))
-	typed[*types.QueueNameExists](t, h.create("work", "RedrivePolicy", redriveTo(h.arn(dead), 4)))
+	wantErrType[*types.QueueNameExists](t, h.create("work", "RedrivePolicy", redriveTo(h.arn(dead), 4)))
 	h.must(h.setAttributes(work, "RedrivePolicy", ""))
 	if p, ok := h.attributes(work)["RedrivePolicy"]; ok {
 		t.Errorf("got policy %q after it was removed", p)
@@ -135,13 +135,13 @@ func (h *harness) move(source, destination string) error {
 	return err
 }
 
-func TestMoveTaskLeavesWhatItCannotMove(t *testing.T) {
+func TestMoveTaskSkipsMessagesItCannotMove(t *testing.T) {
 	bubble(t, func(h *harness) {
-		work, dead := h.withDead()
+		work, dead := h.queueWithDLQ()
 		other := h.queue("other")
 		h.send(dead, "sent here by hand")
 		h.send(work, "m")
-		h.wear(work)
+		h.exhaustReceives(work)
 		h.one(dead, atMost(1)) // The first message is now in flight.
 		h.must(h.move(h.arn(dead), h.arn(other)))
 		h.wantCounts(dead, "0/1/0")
@@ -152,14 +152,14 @@ func TestMoveTaskLeavesWhatItCannotMove(t *testing.T) {
 	})
 }
 
-func TestMoveTaskRejected(t *testing.T) {
+func TestMoveTaskRejectsInvalidQueues(t *testing.T) {
 	bubble(t, func(h *harness) {
-		work, dead := h.withDead()
+		work, dead := h.queueWithDLQ()
 		h.queue("dead.fifo", "FifoQueue", "true")
-		typed[*types.ResourceNotFoundException](h.T, h.move(h.arn(dead)+"x", ""))
-		typed[*types.ResourceNotFoundException](h.T, h.move(h.arn(dead), h.arn(dead)+"x"))
-		coded(h.T, h.move(h.arn(work), ""), "InvalidParameterValue", "Dead Letter Queue")
-		coded(h.T, h.move(h.arn(dead), h.arn(dead)), "InvalidParameterValue", "another queue")
-		coded(h.T, h.move(h.arn(dead), h.arn(dead)+".fifo"), "InvalidParameterValue", "same type")
+		wantErrType[*types.ResourceNotFoundException](h.T, h.move(h.arn(dead)+"x", ""))
+		wantErrType[*types.ResourceNotFoundException](h.T, h.move(h.arn(dead), h.arn(dead)+"x"))
+		wantErrCode(h.T, h.move(h.arn(work), ""), "InvalidParameterValue", "Dead Letter Queue")
+		wantErrCode(h.T, h.move(h.arn(dead), h.arn(dead)), "InvalidParameterValue", "another queue")
+		wantErrCode(h.T, h.move(h.arn(dead), h.arn(dead)+".fifo"), "InvalidParameterValue", "same type")
 	})
 }

@@ -33,11 +33,11 @@ func (h *harness) sendAll(q string, list ...string) {
 	}
 }
 
-func attempt(id string) receiving {
+func attempt(id string) receiveOpt {
 	return func(in *sqs.ReceiveMessageInput) { in.ReceiveRequestAttemptId = &id }
 }
 
-func TestFIFOAttemptIDEndsWithAChangeAndAfterFiveMinutes(t *testing.T) {
+func TestFIFOAttemptIDExpiresOnVisibilityChangeOrAfterFiveMinutes(t *testing.T) {
 	bubble(t, func(h *harness) {
 		q := h.fifo("q", "VisibilityTimeout", "600")
 		h.sendAll(q, "a1", "b1")
@@ -52,7 +52,7 @@ func TestFIFOAttemptIDEndsWithAChangeAndAfterFiveMinutes(t *testing.T) {
 	})
 }
 
-func TestAttemptIDOfAStandardQueueIsIgnored(t *testing.T) {
+func TestStandardQueueIgnoresAttemptID(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	q := h.queue("q")
@@ -60,7 +60,7 @@ func TestAttemptIDOfAStandardQueueIsIgnored(t *testing.T) {
 	h.wantBodies(h.receive(q, attempt("x")), "m")
 	h.wantBodies(h.receive(q, attempt("x")))
 	_, err := h.tryReceive(t.Context(), q, attempt(strings.Repeat("x", 129)))
-	coded(t, err, "InvalidParameterValue", "ReceiveRequestAttemptId")
+	wantErrCode(t, err, "InvalidParameterValue", "ReceiveRequestAttemptId")
 }
 
 func TestFIFOBatchWithAMissingIDFailsAsAWhole(t *testing.T) {
@@ -77,12 +77,12 @@ func TestFIFOBatchWithAMissingIDFailsAsAWhole(t *testing.T) {
 		_, err := h.sqs.SendMessageBatch(t.Context(), &sqs.SendMessageBatchInput{
 			QueueUrl: &q, Entries: []types.SendMessageBatchRequestEntry{good, bad},
 		})
-		coded(t, err, "InvalidParameterValue", lacks)
+		wantErrCode(t, err, "InvalidParameterValue", lacks)
 	}
 	h.wantCounts(q, "0/0/0")
 }
 
-func TestFIFOPurgeForgetsDeduplicationIDs(t *testing.T) {
+func TestFIFOPurgeClearsDeduplicationIDs(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	q := h.fifo("q")

@@ -30,18 +30,18 @@ func TestCreateQueue(t *testing.T) {
 			t.Errorf("created again: got URL %s, want %s", again, q)
 		}
 	}
-	typed[*types.QueueNameExists](t, h.create("q", "VisibilityTimeout", "8"))
+	wantErrType[*types.QueueNameExists](t, h.create("q", "VisibilityTimeout", "8"))
 	if got := h.attributes(q, "VisibilityTimeout")["VisibilityTimeout"]; got != "7" {
 		t.Errorf("a rejected create changed the visibility timeout to %s", got)
 	}
 	for _, name := range []string{"a b", "a.b", "a/b", "é", strings.Repeat("a", 81), "a.fifo"} {
-		coded(t, h.create(name), "InvalidParameterValue", "1 to 80")
+		wantErrCode(t, h.create(name), "InvalidParameterValue", "1 to 80")
 	}
 	h.queue(strings.Repeat("a", 80))
-	typed[*types.InvalidAttributeName](t, h.create("x", "Nope", "1"))
+	wantErrType[*types.InvalidAttributeName](t, h.create("x", "Nope", "1"))
 }
 
-func TestNumbersOfAQueueAreBounded(t *testing.T) {
+func TestNumericQueueAttributesAreRangeChecked(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	q := h.queue("q")
@@ -51,22 +51,22 @@ func TestNumbersOfAQueueAreBounded(t *testing.T) {
 	} {
 		before := h.attributes(q)[name]
 		for _, v := range append(bounds[:], "", "ten", "1.5") {
-			typed[*types.InvalidAttributeValue](t, h.setAttributes(q, name, v))
-			typed[*types.InvalidAttributeValue](t, h.create("x", name, v))
+			wantErrType[*types.InvalidAttributeValue](t, h.setAttributes(q, name, v))
+			wantErrType[*types.InvalidAttributeValue](t, h.create("x", name, v))
 		}
 		if got := h.attributes(q)[name]; got != before {
 			t.Errorf("rejected values changed %s from %s to %s", name, before, got)
 		}
 	}
 	_, err := h.sqs.GetQueueUrl(t.Context(), &sqs.GetQueueUrlInput{QueueName: aws.String("x")})
-	typed[*types.QueueDoesNotExist](t, err) // The rejected calls did not create the queue.
+	wantErrType[*types.QueueDoesNotExist](t, err) // The rejected calls did not create the queue.
 }
 
 func TestSetQueueAttributesIsAllOrNothing(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	q := h.queue("q")
-	typed[*types.InvalidAttributeName](t, h.setAttributes(q, "DelaySeconds", "5", "Nope", "1"))
+	wantErrType[*types.InvalidAttributeName](t, h.setAttributes(q, "DelaySeconds", "5", "Nope", "1"))
 	if got := h.attributes(q, "DelaySeconds"); !maps.Equal(got, pairs("DelaySeconds", "0")) {
 		t.Errorf("got %v, want only DelaySeconds, with its original value", got)
 	}
@@ -120,5 +120,5 @@ func TestListQueues(t *testing.T) {
 		t.Errorf("got pages %q, want b1 b2 and b3", pages)
 	}
 	_, err := h.sqs.ListQueues(t.Context(), &sqs.ListQueuesInput{MaxResults: aws.Int32(1001)})
-	coded(t, err, "InvalidParameterValue", "MaxResults")
+	wantErrCode(t, err, "InvalidParameterValue", "MaxResults")
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// polled starts a 20-second long poll and calls the given function while the poll is waiting. It returns the messages
+// longPollWhile starts a 20-second long poll and calls the given function while the poll is waiting. It returns the messages
 // received and how long the poll took.
-func (h *harness) polled(url string, during func()) ([]types.Message, time.Duration) {
+func (h *harness) longPollWhile(url string, during func()) ([]types.Message, time.Duration) {
 	h.Helper()
 	start := time.Now()
 	var got []types.Message
@@ -34,7 +34,7 @@ func (h *harness) polled(url string, during func()) ([]types.Message, time.Durat
 	return got, took
 }
 
-func TestWaitTimeOfTheQueue(t *testing.T) {
+func TestReceiveDefaultsToQueueWaitTime(t *testing.T) {
 	bubble(t, func(h *harness) {
 		q := h.queue("q", "ReceiveMessageWaitTimeSeconds", "9")
 		start := time.Now()
@@ -51,7 +51,7 @@ func TestWaitTimeOfTheQueue(t *testing.T) {
 	})
 }
 
-func TestCancelledLongPollTakesNothing(t *testing.T) {
+func TestCanceledLongPollDoesNotConsumeMessage(t *testing.T) {
 	bubble(t, func(h *harness) {
 		q := h.queue("q")
 		ctx, cancel := context.WithTimeout(h.Context(), 5*time.Second)
@@ -63,8 +63,8 @@ func TestCancelledLongPollTakesNothing(t *testing.T) {
 			h.Errorf("returned %v after the deadline", d)
 		}
 		h.send(q, "m")
-		if m := h.one(q); receives(m) != 1 {
-			h.Errorf("got receive count %d, want 1: the canceled poll received the message", receives(m))
+		if m := h.one(q); receiveCount(m) != 1 {
+			h.Errorf("got receive count %d, want 1: the canceled poll received the message", receiveCount(m))
 		}
 	})
 }
@@ -74,7 +74,7 @@ func mustDeadline(ctx context.Context) time.Time {
 	return d
 }
 
-func TestLongPollLearnsThatTheQueueIsGone(t *testing.T) {
+func TestLongPollFailsWhenQueueIsDeleted(t *testing.T) {
 	bubble(t, func(h *harness) {
 		q := h.queue("q")
 		got := make(chan error, 1)
@@ -86,20 +86,20 @@ func TestLongPollLearnsThatTheQueueIsGone(t *testing.T) {
 		start := time.Now()
 		_, err := h.sqs.DeleteQueue(h.Context(), &sqs.DeleteQueueInput{QueueUrl: aws.String(q)})
 		h.must(err)
-		typed[*types.QueueDoesNotExist](h.T, <-got)
+		wantErrType[*types.QueueDoesNotExist](h.T, <-got)
 		if took := time.Since(start); took != 0 {
 			h.Errorf("the poll returned %v after the queue was deleted, want immediately", took)
 		}
 	})
 }
 
-func TestHandleOfAnotherQueueIsInvalid(t *testing.T) {
+func TestReceiptHandleFromAnotherQueueIsInvalid(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	a, b := h.queue("a"), h.queue("b")
 	h.send(a, "m")
 	m := h.one(a)
-	typed[*types.ReceiptHandleIsInvalid](h.T, h.delete(b, m.ReceiptHandle))
-	typed[*types.ReceiptHandleIsInvalid](h.T, h.hide(b, m.ReceiptHandle, 0))
+	wantErrType[*types.ReceiptHandleIsInvalid](h.T, h.delete(b, m.ReceiptHandle))
+	wantErrType[*types.ReceiptHandleIsInvalid](h.T, h.hide(b, m.ReceiptHandle, 0))
 	h.wantCounts(a, "0/1/0")
 }

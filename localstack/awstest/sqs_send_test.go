@@ -32,7 +32,7 @@ func with(attributes values) func(*sqs.SendMessageInput) {
 
 // The expected digests were derived by hand from the algorithm that AWS documents. A String attribute is encoded as its
 // length-prefixed name and type, the byte 1, and its length-prefixed value.
-func TestDigestOfAttributesIsAWSs(t *testing.T) {
+func TestAttributeDigestMatchesAWSAlgorithm(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	q := h.queue("q")
@@ -50,7 +50,7 @@ func TestDigestOfAttributesIsAWSs(t *testing.T) {
 	}
 }
 
-func TestAttributesAreReturnedWhenAskedFor(t *testing.T) {
+func TestOnlyRequestedAttributesAreReturned(t *testing.T) {
 	t.Parallel()
 	for name, want := range map[string]string{
 		"": "", "All": "key kind trace.id trace.span", ".*": "key kind trace.id trace.span",
@@ -81,7 +81,7 @@ func TestAttributesAreReturnedWhenAskedFor(t *testing.T) {
 	}
 }
 
-func TestAttributesRejected(t *testing.T) {
+func TestInvalidAttributesAreRejected(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	q := h.queue("q")
@@ -105,7 +105,7 @@ func TestAttributesRejected(t *testing.T) {
 		"number without a digit":   {"a": value("Number", "-.")},
 	} {
 		_, err := h.trySend(q, "m", with(attributes))
-		coded(t, err, "InvalidParameterValue", "")
+		wantErrCode(t, err, "InvalidParameterValue", "")
 		if err == nil {
 			t.Errorf("%s was accepted", name)
 		}
@@ -115,7 +115,7 @@ func TestAttributesRejected(t *testing.T) {
 		many[fmt.Sprint("a", i)] = text("x")
 	}
 	_, err := h.trySend(q, "m", with(many))
-	coded(t, err, "InvalidParameterValue", "[11]")
+	wantErrCode(t, err, "InvalidParameterValue", "[11]")
 	h.wantCounts(q, "0/0/0")
 	delete(many, "a0")
 	h.send(q, "m", with(many)) // Ten attributes are allowed.
@@ -126,7 +126,7 @@ func TestAttributesRejected(t *testing.T) {
 		{"AWSTraceHeader": {DataType: aws.String("Number"), StringValue: aws.String("1")}},
 	} {
 		_, err := h.trySend(q, "m", func(in *sqs.SendMessageInput) { in.MessageSystemAttributes = system })
-		coded(t, err, "InvalidParameterValue", "AWSTraceHeader")
+		wantErrCode(t, err, "InvalidParameterValue", "AWSTraceHeader")
 	}
 }
 
@@ -158,7 +158,7 @@ func failures(list []types.BatchResultErrorEntry) string {
 	return strings.Join(out, " ")
 }
 
-func TestSendBatchFailsInPart(t *testing.T) {
+func TestSendBatchReportsPartialFailure(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	q := h.queue("q")
@@ -173,7 +173,7 @@ func TestSendBatchFailsInPart(t *testing.T) {
 	h.wantBodies(h.receive(q), "1", "4")
 }
 
-func TestSendBatchTakesDelaysAndAttributesOfEachEntry(t *testing.T) {
+func TestSendBatchAppliesPerEntryDelaysAndAttributes(t *testing.T) {
 	bubble(t, func(h *harness) {
 		q := h.queue("q")
 		late := entry("late", "late")
@@ -199,7 +199,7 @@ func delayed(seconds int32) func(*sqs.SendMessageInput) {
 	return func(in *sqs.SendMessageInput) { in.DelaySeconds = seconds }
 }
 
-func TestRetention(t *testing.T) {
+func TestMessagesExpireAfterRetentionPeriod(t *testing.T) {
 	bubble(t, func(h *harness) {
 		q := h.queue("q", "MessageRetentionPeriod", "3600", "VisibilityTimeout", "43200")
 		h.send(q, "in flight")
@@ -211,7 +211,7 @@ func TestRetention(t *testing.T) {
 		time.Sleep(time.Second)
 		h.wantCounts(q, "1/0/0")
 		h.wantBodies(h.receive(q, hiddenFor(1)), "younger")
-		coded(h.T, h.hide(q, m.ReceiptHandle, 1), "InvalidParameterValue", "does not exist")
+		wantErrCode(h.T, h.hide(q, m.ReceiptHandle, 1), "InvalidParameterValue", "does not exist")
 		h.must(h.delete(q, m.ReceiptHandle))
 		// A new retention period also applies to messages that are already in the queue.
 		h.must(h.setAttributes(q, "MessageRetentionPeriod", "60"))
@@ -220,11 +220,11 @@ func TestRetention(t *testing.T) {
 	})
 }
 
-func TestAttributeNamesMayHaveLettersBeyondASCII(t *testing.T) {
+func TestAttributeNamesAllowNonASCIILetters(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	q := h.queue("q")
 	h.send(q, "m", with(values{"größe": text("v")}))
 	_, err := h.trySend(q, "m", with(values{"€": text("v")}))
-	coded(t, err, "InvalidParameterValue", "name")
+	wantErrCode(t, err, "InvalidParameterValue", "name")
 }

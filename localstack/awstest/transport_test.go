@@ -63,7 +63,7 @@ func TestMemoryTransportReadsAndClosesTheBody(t *testing.T) {
 	}
 }
 
-func TestMemoryTransportPassesOnWhatTheBodyFailsWith(t *testing.T) {
+func TestMemoryTransportReturnsBodyReadError(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()
 	want := errors.New("disk on fire")
@@ -74,7 +74,7 @@ func TestMemoryTransportPassesOnWhatTheBodyFailsWith(t *testing.T) {
 	}
 }
 
-func TestMemoryTransportWithAContextThatHasEnded(t *testing.T) {
+func TestMemoryTransportRejectsCanceledContext(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -90,7 +90,7 @@ func TestMemoryTransportWithAContextThatHasEnded(t *testing.T) {
 }
 
 // If the context is canceled while a call is being applied, the call takes effect but the client gets no response.
-func TestMemoryTransportWithAContextThatEndsMeanwhile(t *testing.T) {
+func TestMemoryTransportDropsResponseIfCanceledDuringCall(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -107,7 +107,7 @@ func TestMemoryTransportWithAContextThatEndsMeanwhile(t *testing.T) {
 }
 
 // Once a response has been returned, canceling the context does not prevent reading its body.
-func TestMemoryTransportWithAContextThatEndsAfterwards(t *testing.T) {
+func TestMemoryTransportResponseIsReadableAfterCancel(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -122,7 +122,7 @@ func TestMemoryTransportWithAContextThatEndsAfterwards(t *testing.T) {
 	}
 }
 
-func TestMemoryTransportObeysTheClientsTimeout(t *testing.T) {
+func TestMemoryTransportHonorsClientTimeout(t *testing.T) {
 	bubble(t, func(h *harness) {
 		client := h.server.Client()
 		client.Timeout = 3 * time.Second
@@ -140,7 +140,7 @@ func TestMemoryTransportObeysTheClientsTimeout(t *testing.T) {
 }
 
 // A panic in a hook is a bug in the test, so the transport must not swallow it.
-func TestMemoryTransportLetsPanicsThrough(t *testing.T) {
+func TestMemoryTransportPropagatesPanics(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()
 	server.Inject(awstest.Fault{Before: func(context.Context, awstest.Call) { panic("mistake") }})
@@ -155,7 +155,7 @@ func TestMemoryTransportLetsPanicsThrough(t *testing.T) {
 }
 
 // The server runs only on its callers' goroutines. If it leaked one of its own, the synctest bubble could not exit.
-func TestNoGoroutineIsLeft(t *testing.T) {
+func TestServerDoesNotLeakGoroutines(t *testing.T) {
 	bubble(t, func(h *harness) {
 		q := h.queue("q")
 		h.send(q, "m", delayed(5))
@@ -170,7 +170,7 @@ func TestNoGoroutineIsLeft(t *testing.T) {
 }
 
 // SQS clients read the error code from the X-Amzn-Query-Error header. DynamoDB does not use that header.
-func TestQueryErrorHeaderIsOfSQSOnly(t *testing.T) {
+func TestQueryErrorHeaderIsSetOnlyForSQS(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()
 	server.Inject(awstest.FailBefore("", 400, "ResourceNotFoundException"))

@@ -26,7 +26,7 @@ import (
 const productionQueue = "https://sqs.eu-west-1.amazonaws.com/123456789012/mails"
 
 func mailer(mails *atomic.Int32) consumer.Config {
-	return consumer.Config{Operation: "mail", Handler: counting("mail", mails).Handler, Recovery: dedupe.AtLeastOnce()}
+	return consumer.Config{Operation: "mail", Handler: countingRoute("mail", mails).Handler, Recovery: dedupe.AtLeastOnce()}
 }
 
 // A slowTopic simulates slow delivery by holding back sent messages. It releases one on every tenth GetQueueAttributes
@@ -58,7 +58,7 @@ func (s *slowTopic) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func TestRunWaitsForMessagesThatArriveLate(t *testing.T) {
 	server := httptest.NewServer(&slowTopic{Server: awstest.New(), held: make(chan *http.Request, 2)})
 	t.Cleanup(server.Close)
-	point(t, server.URL)
+	setEndpoint(t, server.URL)
 	var mails atomic.Int32
 	stack := localtest.New(t)
 	stack.Send(consumertest.Message("a", 1))
@@ -74,7 +74,7 @@ func TestRunWaitsForMessagesThatArriveLate(t *testing.T) {
 	}
 }
 
-func TestRunThatWouldProveNothingFailsTheTest(t *testing.T) {
+func TestMissingMessagesOrUnexpectedStoreFailTheTest(t *testing.T) {
 	t.Parallel()
 	cfg := mailer(new(atomic.Int32))
 	withStore := cfg
@@ -91,7 +91,7 @@ func TestRunThatWouldProveNothingFailsTheTest(t *testing.T) {
 			s.WaitForMessages(2)
 		}, "saw 1 of 2 messages"},
 	} {
-		f := &fatal{TB: t}
+		f := &fatalRecorder{TB: t}
 		stack := localtest.New(f)
 		stack.Timeout = 0
 		var run sync.WaitGroup // Fatalf exits the calling goroutine.
@@ -103,7 +103,7 @@ func TestRunThatWouldProveNothingFailsTheTest(t *testing.T) {
 	}
 }
 
-func TestWaitAcceptsAMessageThatTheWorkerHasAlreadyTaken(t *testing.T) {
+func TestWaitSucceedsIfMessageWasAlreadyConsumed(t *testing.T) {
 	t.Parallel()
 	stack := localtest.New(t)
 	program := *stack // The copy sends and consumes a message without the original stack knowing.
@@ -113,7 +113,7 @@ func TestWaitAcceptsAMessageThatTheWorkerHasAlreadyTaken(t *testing.T) {
 	stack.Wait()
 }
 
-func TestRunRedirectsTheQueuesAndTheTableOfProduction(t *testing.T) {
+func TestRunRedirectsProductionQueuesAndTable(t *testing.T) {
 	t.Parallel()
 	var mails atomic.Int32
 	cfg := mailer(&mails)

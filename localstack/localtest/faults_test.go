@@ -138,9 +138,9 @@ func TestJobRunsOnceDespiteDynamoDBFaults(t *testing.T) {
 	}
 }
 
-func TestTimeoutEndsTheWaitForAnEmptyQueue(t *testing.T) {
+func TestWaitTimesOutIfQueueDoesNotDrain(t *testing.T) {
 	t.Parallel()
-	why := failureOf(t, func(f *fatal) {
+	why := failureOf(t, func(f *fatalRecorder) {
 		stack := localtest.New(f)
 		stack.Timeout = time.Nanosecond
 		stack.Send(consumertest.Message("k", 1))

@@ -60,7 +60,7 @@ func setMaxReceiveCount(t *testing.T, stack *localtest.Stack, limit int) {
 	}
 }
 
-func TestFailingJobReachesItsDeadLetterAfterShortWaits(t *testing.T) {
+func TestFailingJobIsDeadLetteredAfterShortBackoffs(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		limit  int
@@ -100,9 +100,9 @@ func TestFailingJobReachesItsDeadLetterAfterShortWaits(t *testing.T) {
 	}
 }
 
-func TestTimeoutNamesTheSettingsThatShortenRetries(t *testing.T) {
+func TestTimeoutMessageListsRetrySettings(t *testing.T) {
 	t.Parallel()
-	got := failureOf(t, func(f *fatal) {
+	got := failureOf(t, func(f *fatalRecorder) {
 		stack := localtest.New(f)
 		stack.Send(consumertest.Message("k", 1))
 		stack.Timeout = 0

@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-func TestRunGetsEachMessageThatIsPublishedToSNS(t *testing.T) {
+func TestRunReceivesEveryMessagePublishedToSNS(t *testing.T) {
 	endpoint := os.Getenv("CLAIMONCE_SQS_ENDPOINT")
 	if endpoint == "" {
 		t.Fatal("CLAIMONCE_SQS_ENDPOINT is not set; point it at an SQS and SNS emulator, such as http://127.0.0.1:4566")

@@ -29,7 +29,7 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-func TestRunWaitsForARetryAndDeadLettersStay(t *testing.T) {
+func TestRunWaitsForRetryAndDeadLettersCanBeReread(t *testing.T) {
 	t.Parallel()
 	var runs atomic.Int32
 	stack := localtest.New(t)
@@ -55,20 +55,20 @@ func TestRunWaitsForARetryAndDeadLettersStay(t *testing.T) {
 	}
 }
 
-func point(t *testing.T, url string) {
+func setEndpoint(t *testing.T, url string) {
 	t.Setenv("AWS_ENDPOINT_URL", url)
 	t.Setenv("AWS_ENDPOINT_URL_SQS", "")
 	t.Setenv("AWS_ENDPOINT_URL_DYNAMODB", "")
 }
 
-func TestStacksShareAServerAndLeaveNothing(t *testing.T) {
+func TestStacksShareServerAndCleanUpResources(t *testing.T) {
 	server := awstest.New()
 	listener, err := server.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = listener.Close() }()
-	point(t, listener.URL())
+	setEndpoint(t, listener.URL())
 	t.Run("two stacks", func(t *testing.T) {
 		a, b := localtest.New(t), localtest.New(t)
 		if a.QueueURL == b.QueueURL || a.Table == b.Table ||
@@ -84,7 +84,7 @@ func TestStacksShareAServerAndLeaveNothing(t *testing.T) {
 func TestDeadLetterQueueAcceptsOnlyTheStacksQueue(t *testing.T) {
 	server := httptest.NewServer(awstest.New())
 	t.Cleanup(server.Close)
-	point(t, server.URL)
+	setEndpoint(t, server.URL)
 	stack := localtest.New(t)
 	client := awssqs.New(awssqs.Options{Region: "us-east-1", BaseEndpoint: &server.URL})
 	got, err := client.GetQueueAttributes(t.Context(), &awssqs.GetQueueAttributesInput{
@@ -100,7 +100,7 @@ func TestDeadLetterQueueAcceptsOnlyTheStacksQueue(t *testing.T) {
 	}
 }
 
-func TestEnvOverridesSettingsThatAvoidTheEndpoints(t *testing.T) {
+func TestEnvOverridesSettingsThatBypassCustomEndpoints(t *testing.T) {
 	basetest.SetIsolatedAWSEnv(t, map[string]string{
 		"AWS_IGNORE_CONFIGURED_ENDPOINT_URLS": "true",
 		"AWS_USE_FIPS_ENDPOINT":               "true",
@@ -124,37 +124,37 @@ func TestEnvOverridesSettingsThatAvoidTheEndpoints(t *testing.T) {
 	}
 }
 
-// fatal is a testing.TB that records the Fatalf message instead of failing the test.
-type fatal struct {
+// fatalRecorder is a testing.TB that records the Fatalf message instead of failing the test.
+type fatalRecorder struct {
 	testing.TB
 
 	why string
 }
 
-func (f *fatal) Fatalf(format string, args ...any) {
+func (f *fatalRecorder) Fatalf(format string, args ...any) {
 	f.why = fmt.Sprintf(format, args...)
 	runtime.Goexit()
 }
 
 // failureOf runs test and returns its failure message, or "" if it passes. It uses a separate goroutine because Fatalf
 // calls runtime.Goexit.
-func failureOf(t *testing.T, test func(*fatal)) string {
+func failureOf(t *testing.T, test func(*fatalRecorder)) string {
 	t.Helper()
-	f := &fatal{TB: t}
+	f := &fatalRecorder{TB: t}
 	var run sync.WaitGroup
 	run.Go(func() { test(f) })
 	run.Wait()
 	return f.why
 }
 
-func TestMistakesFailTheTest(t *testing.T) {
+func TestRealAWSEndpointOrInvalidConfigFailsTheTest(t *testing.T) {
 	for url, want := range map[string]string{
 		"https://sqs.eu-west-1.amazonaws.com": "is the real AWS",
 		"https://sqs.eu-west-1.api.aws":       "is the real AWS",
 		"":                                    "Recovery is required",
 	} {
-		point(t, url)
-		why := failureOf(t, func(f *fatal) {
+		setEndpoint(t, url)
+		why := failureOf(t, func(f *fatalRecorder) {
 			stack := localtest.New(f)
 			stack.Send(consumertest.Message("k", 1))
 			stack.Run(consumer.Config{})
@@ -165,7 +165,7 @@ func TestMistakesFailTheTest(t *testing.T) {
 	}
 }
 
-func counting(operation string, runs *atomic.Int32) consumer.Route {
+func countingRoute(operation string, runs *atomic.Int32) consumer.Route {
 	job := consumer.Job(func(context.Context, int) error {
 		runs.Add(1)
 		return nil
@@ -173,7 +173,7 @@ func counting(operation string, runs *atomic.Int32) consumer.Route {
 	return consumer.Route{Operation: operation, Handler: job, Recovery: dedupe.AtLeastOnce()}
 }
 
-func TestRunWorksOffEachRoute(t *testing.T) {
+func TestRunProcessesEveryRoute(t *testing.T) {
 	t.Parallel()
 	var mails, invoices atomic.Int32
 	stack := localtest.New(t)
@@ -181,7 +181,7 @@ func TestRunWorksOffEachRoute(t *testing.T) {
 		stack.Send(consumertest.MessageOfType(name, "order-17", 1))
 	}
 	stack.Send(consumertest.Message("order-17", 1))
-	stack.Run(consumer.Config{Routes: []consumer.Route{counting("mail", &mails), counting("invoice", &invoices)}})
+	stack.Run(consumer.Config{Routes: []consumer.Route{countingRoute("mail", &mails), countingRoute("invoice", &invoices)}})
 	if mails.Load() != 1 || invoices.Load() != 1 {
 		t.Errorf("got %d emails and %d invoices, want one of each", mails.Load(), invoices.Load())
 	}
@@ -190,12 +190,12 @@ func TestRunWorksOffEachRoute(t *testing.T) {
 	}
 }
 
-func TestUnknownTypeFailsTheTestAndIsNamed(t *testing.T) {
+func TestUnknownMessageTypeIsReportedInFailure(t *testing.T) {
 	t.Parallel()
-	why := failureOf(t, func(f *fatal) {
+	why := failureOf(t, func(f *fatalRecorder) {
 		stack := localtest.New(f)
 		stack.Send(consumertest.MessageOfType("typo", "order-17", 1))
-		stack.Run(consumer.Config{Routes: []consumer.Route{counting("mail", new(atomic.Int32))}})
+		stack.Run(consumer.Config{Routes: []consumer.Route{countingRoute("mail", new(atomic.Int32))}})
 	})
 	if !strings.Contains(why, `"typo"`) {
 		t.Errorf("got failure %q, want it to mention the unknown type", why)
@@ -232,9 +232,9 @@ func TestFIFOQueueKeepsOrderAndDeliversDuplicates(t *testing.T) {
 	}
 }
 
-func TestMoreDeadLettersThanAFIFOQueueShowsFailTheTest(t *testing.T) {
+func TestMoreThanTenFIFODeadLettersFailTheTest(t *testing.T) {
 	t.Parallel()
-	why := failureOf(t, func(f *fatal) {
+	why := failureOf(t, func(f *fatalRecorder) {
 		stack := localtest.NewFIFO(f)
 		m := consumertest.Message("", "no key")
 		m.Group = "account-7"
@@ -251,7 +251,7 @@ func TestMoreDeadLettersThanAFIFOQueueShowsFailTheTest(t *testing.T) {
 
 func TestFIFOMessageWithoutAGroupFailsTheTest(t *testing.T) {
 	t.Parallel()
-	why := failureOf(t, func(f *fatal) { localtest.NewFIFO(f).Send(consumertest.Message("k", 1)) })
+	why := failureOf(t, func(f *fatalRecorder) { localtest.NewFIFO(f).Send(consumertest.Message("k", 1)) })
 	if !strings.Contains(why, "needs a Group") {
 		t.Errorf("got failure %q, want one that asks for a Group", why)
 	}

@@ -50,7 +50,7 @@ func TestLocalServesKafkaWithItsTopics(t *testing.T) {
 	}
 }
 
-func TestWrongKafkaFlagsAreRejected(t *testing.T) {
+func TestInvalidKafkaFlagsAreRejected(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
 		"-kafka orders":               "-kafka needs -local",

@@ -20,7 +20,7 @@ const closedPort = "http://127.0.0.1:1"
 
 // This test runs the whole program against a fake AWS server through the real SDK. It sets environment variables, so it
 // cannot run in parallel.
-func TestRunTwiceThenDiffer(t *testing.T) {
+func TestRunIsIdempotentAndReportsMismatchedSettings(t *testing.T) {
 	basetest.SetIsolatedAWSEnv(t, map[string]string{"AWS_ENDPOINT_URL_SQS": closedPort}) // -endpoint overrides this.
 	url := serve(t)
 
@@ -83,7 +83,7 @@ func TestServiceWithoutAnEmulatorIsRefusedBeforeAnyCall(t *testing.T) {
 	}
 }
 
-func TestOnlyTheNeededServiceNeedsAnEndpoint(t *testing.T) {
+func TestUnusedServiceNeedsNoEndpoint(t *testing.T) {
 	basetest.SetIsolatedAWSEnv(t, map[string]string{"AWS_ENDPOINT_URL_SQS": serve(t)})
 	if _, err := setup(t, "-table", ""); err != nil {
 		t.Error(err)
@@ -91,7 +91,7 @@ func TestOnlyTheNeededServiceNeedsAnEndpoint(t *testing.T) {
 }
 
 // Real credentials must never be used, because an endpoint that looks local could be a tunnel to AWS.
-func TestProfileGivesItsEndpointButNotItsCredentials(t *testing.T) {
+func TestProfileEndpointIsUsedButItsCredentialsAreNot(t *testing.T) {
 	aws := awstest.New()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if got := r.Header.Get("Authorization"); !strings.Contains(got, "Credential=test/") {
@@ -132,7 +132,7 @@ func serve(t *testing.T) string {
 	return listener.URL()
 }
 
-func TestServerWithoutDynamoDBIsExplained(t *testing.T) {
+func TestErrorExplainsThatServerLacksDynamoDB(t *testing.T) {
 	basetest.SetIsolatedAWSEnv(t, nil)
 	aws := awstest.New()
 	aws.Inject(awstest.FailBefore("", http.StatusNotImplemented, "InternalFailure"))

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestDeadLetterQueueNameFollowsQueue(t *testing.T) {
+func TestDeadLetterQueueNameIsDerivedFromQueueName(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		args []string

@@ -65,7 +65,7 @@ func (f *fakeSQS) SetQueueAttributes(
 	return &sqs.SetQueueAttributesOutput{}, nil
 }
 
-func ensured(t *testing.T, api sqsAPI, args ...string) resourceReport {
+func mustEnsureQueues(t *testing.T, api sqsAPI, args ...string) resourceReport {
 	t.Helper()
 	o, err := parseFlags(args, io.Discard)
 	if err != nil {
@@ -88,7 +88,7 @@ func TestQueuesAreCreatedOnce(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for range 2 {
-				found := ensured(t, api, "-queue", "pay")
+				found := mustEnsureQueues(t, api, "-queue", "pay")
 				if err := found.err(); err != nil {
 					t.Errorf("a newly created queue has unexpected settings: %v", err)
 				}
@@ -108,8 +108,8 @@ func TestQueuesAreCreatedOnce(t *testing.T) {
 func TestDeadLetterQueueAcceptsOnlyItsOwnQueue(t *testing.T) {
 	t.Parallel()
 	api := &fakeSQS{queues: map[string]map[string]string{}}
-	ensured(t, api, "-queue", "pay")
-	other := ensured(t, api, "-queue", "scratch", "-dlq", "pay-dlq")
+	mustEnsureQueues(t, api, "-queue", "pay")
+	other := mustEnsureQueues(t, api, "-queue", "scratch", "-dlq", "pay-dlq")
 	want := `{"redrivePermission":"byQueue","sourceQueueArns":["arn:aws:sqs:us-east-1:000000000000:pay"]}`
 	if got := api.queues["pay-dlq"]["RedriveAllowPolicy"]; got != want {
 		t.Errorf("got RedriveAllowPolicy %q, want %s", got, want)
@@ -122,7 +122,7 @@ func TestDeadLetterQueueAcceptsOnlyItsOwnQueue(t *testing.T) {
 func TestFIFOQueueHasFIFODeadLetterQueue(t *testing.T) {
 	t.Parallel()
 	api := &fakeSQS{queues: map[string]map[string]string{}}
-	ensured(t, api, "-queue", "pay.fifo")
+	mustEnsureQueues(t, api, "-queue", "pay.fifo")
 	for _, name := range []string{"pay.fifo", "pay-dlq.fifo"} {
 		if got := api.queues[name]["FifoQueue"]; got != "true" {
 			t.Errorf("FifoQueue of %s: got %q, want \"true\"", name, got)
@@ -130,7 +130,7 @@ func TestFIFOQueueHasFIFODeadLetterQueue(t *testing.T) {
 	}
 }
 
-func TestEveryDifferenceIsNamedAndNothingChanged(t *testing.T) {
+func TestQueueMismatchesAreReportedButNotChanged(t *testing.T) {
 	t.Parallel()
 	theirs := map[string]string{
 		"QueueArn":                      "arn:aws:sqs:us-east-1:000000000000:pay",
@@ -141,7 +141,7 @@ func TestEveryDifferenceIsNamedAndNothingChanged(t *testing.T) {
 			`"maxReceiveCount":"3"}`,
 	}
 	api := &fakeSQS{queues: map[string]map[string]string{"pay": maps.Clone(theirs)}}
-	found := ensured(t, api, "-queue", "pay")
+	found := mustEnsureQueues(t, api, "-queue", "pay")
 	err := found.err()
 	if err == nil {
 		t.Fatal("got no error for a queue that differs in five settings")
@@ -172,7 +172,7 @@ func TestEveryDifferenceIsNamedAndNothingChanged(t *testing.T) {
 	}
 }
 
-func TestRedriveCountAsTextEqualsNumber(t *testing.T) {
+func TestMaxReceiveCountMatchesAsStringOrNumber(t *testing.T) {
 	t.Parallel()
 	got := diffRedrivePolicy(`{"deadLetterTargetArn":"a","maxReceiveCount":100}`,
 		`{"maxReceiveCount":"100","deadLetterTargetArn":"a"}`)
@@ -181,7 +181,7 @@ func TestRedriveCountAsTextEqualsNumber(t *testing.T) {
 	}
 }
 
-func TestFailureOtherThanAbsenceCreatesNothing(t *testing.T) {
+func TestQueueIsNotCreatedWhenLookupFails(t *testing.T) {
 	t.Parallel()
 	cause := errors.New("throttled")
 	var found resourceReport
@@ -189,34 +189,34 @@ func TestFailureOtherThanAbsenceCreatesNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = ensureQueues(t.Context(), failing{cause}, o, &found)
+	_, err = ensureQueues(t.Context(), failingSQS{cause}, o, &found)
 	if !errors.Is(err, cause) {
 		t.Errorf("got error %v, want it to wrap %v", err, cause)
 	}
 }
 
-// failing is an SQS client that returns err from GetQueueUrl and panics on any other call.
-type failing struct{ err error }
+// failingSQS is an SQS client that returns err from GetQueueUrl and panics on any other call.
+type failingSQS struct{ err error }
 
-func (f failing) GetQueueUrl(
+func (f failingSQS) GetQueueUrl(
 	context.Context, *sqs.GetQueueUrlInput, ...func(*sqs.Options),
 ) (*sqs.GetQueueUrlOutput, error) {
 	return nil, f.err
 }
 
-func (failing) CreateQueue(
+func (failingSQS) CreateQueue(
 	context.Context, *sqs.CreateQueueInput, ...func(*sqs.Options),
 ) (*sqs.CreateQueueOutput, error) {
 	panic("created a queue without knowing whether it already exists")
 }
 
-func (failing) GetQueueAttributes(
+func (failingSQS) GetQueueAttributes(
 	context.Context, *sqs.GetQueueAttributesInput, ...func(*sqs.Options),
 ) (*sqs.GetQueueAttributesOutput, error) {
 	panic("read attributes of a queue that was not found")
 }
 
-func (failing) SetQueueAttributes(
+func (failingSQS) SetQueueAttributes(
 	context.Context, *sqs.SetQueueAttributesInput, ...func(*sqs.Options),
 ) (*sqs.SetQueueAttributesOutput, error) {
 	panic("changed a queue that was not found")

@@ -17,7 +17,7 @@ import (
 
 // A message published to the new topic must reach the SQS source with its idempotency key, with or without raw message
 // delivery. The test sets environment variables, so it cannot run in parallel.
-func TestServerDeliversWhatIsPublishedToTheTopic(t *testing.T) {
+func TestServerDeliversTopicMessagesToTheQueue(t *testing.T) {
 	endpoint := os.Getenv("CLAIMONCE_SQS_ENDPOINT")
 	if endpoint == "" {
 		t.Fatal("set CLAIMONCE_SQS_ENDPOINT to the URL of an SQS and SNS server, for example http://127.0.0.1:4566")
@@ -54,8 +54,8 @@ func TestServerDeliversWhatIsPublishedToTheTopic(t *testing.T) {
 	}
 }
 
-// after returns the URL or ARN that the program printed for the named up-to-date resource.
-func after(t *testing.T, out, words string) string {
+// printedAddress returns the URL or ARN that the program printed for the named up-to-date resource.
+func printedAddress(t *testing.T, out, words string) string {
 	t.Helper()
 	_, rest, found := strings.Cut(out, words+": up to date, ")
 	if !found {
@@ -71,7 +71,7 @@ func publish(t *testing.T, out, topic string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	arn, body, text, key := after(t, out, "topic "+topic), "{}", "String", "order-17"
+	arn, body, text, key := printedAddress(t, out, "topic "+topic), "{}", "String", "order-17"
 	_, err = sns.NewFromConfig(cfg).Publish(t.Context(), &sns.PublishInput{
 		TopicArn: &arn, Message: &body,
 		MessageAttributes: map[string]types.MessageAttributeValue{
@@ -85,7 +85,7 @@ func publish(t *testing.T, out, topic string) {
 
 func receive(t *testing.T, out, queue string, cfg sqs.Config) {
 	t.Helper()
-	source := sqs.Queue(after(t, out, "\nqueue "+queue), cfg)
+	source := sqs.Queue(printedAddress(t, out, "\nqueue "+queue), cfg)
 	defer func() {
 		if err := source.Close(t.Context()); err != nil {
 			t.Error(err)

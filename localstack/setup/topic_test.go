@@ -63,7 +63,7 @@ func (f *fakeSNS) Subscribe(
 	return &sns.SubscribeOutput{}, nil
 }
 
-func withTopic(t *testing.T, queues *fakeSQS, topics *fakeSNS, args ...string) resourceReport {
+func mustEnsureTopic(t *testing.T, queues *fakeSQS, topics *fakeSNS, args ...string) resourceReport {
 	t.Helper()
 	o, err := parseFlags(args, io.Discard)
 	if err != nil {
@@ -85,11 +85,11 @@ func newFakeSNS() *fakeSNS {
 	return &fakeSNS{topics: map[string]map[string]string{}, subscriptions: map[string]map[string]string{}}
 }
 
-func TestATopicIsMadeOnceAndTheQueueIsOpenBeforeItIsSubscribed(t *testing.T) {
+func TestTopicSetupIsIdempotentAndSetsPolicyBeforeSubscribing(t *testing.T) {
 	t.Parallel()
 	queues, topics := &fakeSQS{queues: map[string]map[string]string{}}, newFakeSNS()
 	for range 2 {
-		found := withTopic(t, queues, topics, "-queue", "pay.fifo", "-topic", "orders.fifo", "-raw")
+		found := mustEnsureTopic(t, queues, topics, "-queue", "pay.fifo", "-topic", "orders.fifo", "-raw")
 		if err := found.err(); err != nil {
 			t.Error(err)
 		}
@@ -107,13 +107,13 @@ func TestATopicIsMadeOnceAndTheQueueIsOpenBeforeItIsSubscribed(t *testing.T) {
 	}
 }
 
-func TestDifferencesOfATopicAreNamedAndNothingIsChanged(t *testing.T) {
+func TestTopicMismatchesAreReportedButNotChanged(t *testing.T) {
 	t.Parallel()
 	queues, topics := &fakeSQS{queues: map[string]map[string]string{}}, newFakeSNS()
-	withTopic(t, queues, topics, "-queue", "pay", "-topic", "orders")
+	mustEnsureTopic(t, queues, topics, "-queue", "pay", "-topic", "orders")
 	const theirs = `{"Statement":[]}`
 	queues.queues["pay"]["Policy"] = theirs
-	found := withTopic(t, queues, topics, "-queue", "pay", "-topic", "orders", "-raw")
+	found := mustEnsureTopic(t, queues, topics, "-queue", "pay", "-topic", "orders", "-raw")
 	err := found.err()
 	for _, want := range []string{
 		"queue pay: its Policy does not mention the topic arn:aws:sns:us-east-1:000000000000:orders",

@@ -14,8 +14,8 @@ import (
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
-// held calls Observe and returns how long the call blocked.
-func held(t *testing.T, trail *audit.Trail) time.Duration {
+// timeObserve calls Observe and returns how long the call blocked.
+func timeObserve(t *testing.T, trail *audit.Trail) time.Duration {
 	t.Helper()
 	began := time.Now()
 	trail.Observe(t.Context(), completion("k"))
@@ -24,13 +24,13 @@ func held(t *testing.T, trail *audit.Trail) time.Duration {
 
 // A sink outage must not delay every operation by EnqueueTimeout. After one caller times out, later callers drop their
 // entries immediately until buffer space is freed.
-func TestOneCallerWaitsInVainAndTheNextOnlyOnceThereWasRoom(t *testing.T) {
+func TestOnlyFirstCallerWaitsWhileBufferStaysFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
-		trail := start(t, &kept{before: func([]audit.Entry) error { <-gate; return nil }}, audit.Config{BufferSize: 1},
+		trail := start(t, &fakeSink{before: func([]audit.Entry) error { <-gate; return nil }}, audit.Config{BufferSize: 1},
 			audit.Timing{BatchSize: 1, Linger: time.Nanosecond, EnqueueTimeout: 7 * time.Millisecond})
-		next := func() time.Duration { synctest.Wait(); return held(t, trail) }
+		next := func() time.Duration { synctest.Wait(); return timeObserve(t, trail) }
 		first := []time.Duration{next(), next(), next(), next()}
 		// Let the sink append one entry to free a buffer slot. The next Observe fills it and adds the drop marker.
 		gate <- struct{}{}
@@ -48,11 +48,11 @@ func TestOneCallerWaitsInVainAndTheNextOnlyOnceThereWasRoom(t *testing.T) {
 }
 
 // The position of the drop marker shows readers of the trail where entries are missing.
-func TestGapStandsWhereTheDroppedOnesWouldHave(t *testing.T) {
+func TestDropMarkerTakesThePlaceOfDroppedEntries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
-		sink := &kept{before: func([]audit.Entry) error { <-gate; return nil }}
+		sink := &fakeSink{before: func([]audit.Entry) error { <-gate; return nil }}
 		trail := start(t, sink, audit.Config{BufferSize: 2},
 			audit.Timing{BatchSize: 1, Linger: time.Nanosecond, EnqueueTimeout: time.Nanosecond})
 		next := func(attempt int) {
@@ -87,11 +87,11 @@ func TestGapStandsWhereTheDroppedOnesWouldHave(t *testing.T) {
 	})
 }
 
-func TestACallerThatWaitsGetsTheRoom(t *testing.T) {
+func TestBlockedObserveSucceedsWhenSpaceIsFreed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
-		sink := &kept{before: func([]audit.Entry) error { <-gate; return nil }}
+		sink := &fakeSink{before: func([]audit.Entry) error { <-gate; return nil }}
 		trail := start(t, sink, audit.Config{BufferSize: 1},
 			audit.Timing{BatchSize: 1, Linger: time.Nanosecond, EnqueueTimeout: time.Second})
 		for range 2 {
@@ -99,7 +99,7 @@ func TestACallerThatWaitsGetsTheRoom(t *testing.T) {
 			synctest.Wait()
 		}
 		time.AfterFunc(time.Millisecond, func() { close(gate) })
-		if d := held(t, trail); d != time.Millisecond {
+		if d := timeObserve(t, trail); d != time.Millisecond {
 			t.Errorf("Observe blocked for %v", d)
 		}
 		if err := trail.Close(t.Context()); err != nil {
@@ -112,10 +112,10 @@ func TestACallerThatWaitsGetsTheRoom(t *testing.T) {
 }
 
 // Close wakes any caller that is waiting for buffer space, and that caller's entry is counted as dropped.
-func TestCloseLetsWaitersGo(t *testing.T) {
+func TestCloseUnblocksWaitingCallers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		sink, release := stuck()
+		sink, release := blockingSink()
 		trail := start(t, sink, audit.Config{BufferSize: 1},
 			audit.Timing{BatchSize: 1, Linger: time.Nanosecond, EnqueueTimeout: time.Hour})
 		for range 2 {
@@ -123,7 +123,7 @@ func TestCloseLetsWaitersGo(t *testing.T) {
 			synctest.Wait()
 		}
 		done := make(chan time.Duration)
-		go func() { done <- held(t, trail) }()
+		go func() { done <- timeObserve(t, trail) }()
 		synctest.Wait()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -133,7 +133,7 @@ func TestCloseLetsWaitersGo(t *testing.T) {
 		if d := <-done; d != 0 {
 			t.Errorf("Observe blocked for %v", d)
 		}
-		if d := held(t, trail); d != 0 || trail.Counts().Dropped != 2 {
+		if d := timeObserve(t, trail); d != 0 || trail.Counts().Dropped != 2 {
 			t.Errorf("after Close: Observe blocked for %v with counts %+v, want no wait and 2 drops", d, trail.Counts())
 		}
 		release()
@@ -142,12 +142,12 @@ func TestCloseLetsWaitersGo(t *testing.T) {
 
 // Many goroutines call Observe before and during Close. Every entry must be either appended or counted as dropped, and
 // the entry IDs must be consecutive.
-func TestManyObserveAtOnce(t *testing.T) {
+func TestConcurrentObserveAccountsForEveryEntry(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const workers, each = 16, 200
 		calls := 0
-		sink := &kept{before: func([]audit.Entry) error {
+		sink := &fakeSink{before: func([]audit.Entry) error {
 			time.Sleep(time.Millisecond)
 			if calls++; calls%7 == 0 {
 				return errors.New("down")

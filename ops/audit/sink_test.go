@@ -17,14 +17,14 @@ import (
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
-// full is a writer whose first Write fails after five bytes. Later writes succeed.
-type full struct {
+// tornWriter is a writer whose first Write fails after five bytes. Later writes succeed.
+type tornWriter struct {
 	bytes.Buffer
 
 	calls int
 }
 
-func (f *full) Write(p []byte) (int, error) {
+func (f *tornWriter) Write(p []byte) (int, error) {
 	f.calls++
 	if f.calls == 1 {
 		n, _ := f.Buffer.Write(p[:5])
@@ -33,9 +33,9 @@ func (f *full) Write(p []byte) (int, error) {
 	return f.Buffer.Write(p)
 }
 
-func TestJSONLinesGoOnAfterATornWrite(t *testing.T) {
+func TestJSONLinesRecoversFromPartialWrite(t *testing.T) {
 	t.Parallel()
-	w := &full{}
+	w := &tornWriter{}
 	sink, batch := audit.JSONLines(w), []audit.Entry{{ID: "a", Event: "claim"}, {ID: "b", Event: "complete"}}
 	if err := sink.Append(t.Context(), batch); err == nil {
 		t.Fatal("Append returned nil even though the write failed")
@@ -50,7 +50,7 @@ func TestJSONLinesGoOnAfterATornWrite(t *testing.T) {
 }
 
 // A write that fails before its first byte leaves no partial line, so the retry must not begin with a newline.
-func TestJSONLinesLeaveNoEmptyLine(t *testing.T) {
+func TestJSONLinesWritesNoBlankLineAfterFailedWrite(t *testing.T) {
 	t.Parallel()
 	var w bytes.Buffer
 	down := true
@@ -74,7 +74,7 @@ type writerFunc func([]byte) (int, error)
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 // A time in the year 10000 cannot be marshaled to JSON, so retrying the entry would never succeed.
-func TestJSONLinesRejectWhatIsNoJSON(t *testing.T) {
+func TestJSONLinesRejectsUnencodableEntry(t *testing.T) {
 	t.Parallel()
 	var w bytes.Buffer
 	err := audit.JSONLines(&w).Append(t.Context(), []audit.Entry{
@@ -85,7 +85,7 @@ func TestJSONLinesRejectWhatIsNoJSON(t *testing.T) {
 	}
 }
 
-func TestReopenFollowsARename(t *testing.T) {
+func TestReopenCreatesNewFileAfterRotation(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "audit.jsonl")
 	f, err := audit.OpenFile(path)
@@ -109,8 +109,8 @@ func TestReopenFollowsARename(t *testing.T) {
 	}
 }
 
-// whole returns an entry with every field set. It uses reflection so that fields added later are covered too.
-func whole(t *testing.T) audit.Entry {
+// populatedEntry returns an entry with every field set. It uses reflection so that fields added later are covered too.
+func populatedEntry(t *testing.T) audit.Entry {
 	t.Helper()
 	var e audit.Entry
 	for i, v := 0, reflect.ValueOf(&e).Elem(); i < v.NumField(); i++ {
@@ -143,10 +143,10 @@ func fieldsOf(t *testing.T, line []byte) map[string]any {
 	return fields
 }
 
-func TestLogHasEachFieldOfTheJSONAsAnAttribute(t *testing.T) {
+func TestLogAttributesMatchJSONFields(t *testing.T) {
 	t.Parallel()
 	for name, e := range map[string]audit.Entry{
-		"all": whole(t), "none": {ID: "i", Event: "claim", Time: time.Unix(1, 0).UTC()},
+		"all": populatedEntry(t), "none": {ID: "i", Event: "claim", Time: time.Unix(1, 0).UTC()},
 	} {
 		var logged, lines bytes.Buffer
 		logger := slog.New(slog.NewJSONHandler(&logged, nil)).With("service", "payouts")
@@ -163,7 +163,7 @@ func TestLogHasEachFieldOfTheJSONAsAnAttribute(t *testing.T) {
 	}
 }
 
-func TestLogWritesWhereTheLoggerLeavesItsLevelOut(t *testing.T) {
+func TestLogIgnoresLoggerLevel(t *testing.T) {
 	t.Parallel()
 	var logged bytes.Buffer
 	logger := slog.New(slog.NewJSONHandler(&logged, &slog.HandlerOptions{Level: slog.LevelError}))
@@ -182,7 +182,7 @@ type fullHandler struct{ slog.Handler }
 func (fullHandler) Handle(context.Context, slog.Record) error { return errFull }
 
 // The sink must return a log handler's error as a transient failure, so that the trail retries the entries.
-func TestLogTellsOfAHandlerThatFails(t *testing.T) {
+func TestLogReturnsHandlerError(t *testing.T) {
 	t.Parallel()
 	sink := audit.Log(slog.New(fullHandler{slog.DiscardHandler}))
 	err := sink.Append(t.Context(), []audit.Entry{{Event: "claim"}})

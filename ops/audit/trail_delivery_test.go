@@ -28,17 +28,17 @@ func completion(id string) dedupe.Transition {
 	}
 }
 
-// stuck returns a sink that ignores its context and blocks until release is called.
-func stuck() (sink *kept, release func()) {
+// blockingSink returns a sink that ignores its context and blocks until release is called.
+func blockingSink() (sink *fakeSink, release func()) {
 	gate := make(chan struct{})
-	return &kept{before: func([]audit.Entry) error { <-gate; return nil }}, func() { close(gate) }
+	return &fakeSink{before: func([]audit.Entry) error { <-gate; return nil }}, func() { close(gate) }
 }
 
-func TestSinkThatEndsItsGoroutineIsCalledAgain(t *testing.T) {
+func TestSinkIsRetriedAfterGoexit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		said, calls := &bytes.Buffer{}, 0
-		sink := &kept{before: func([]audit.Entry) error {
+		sink := &fakeSink{before: func([]audit.Entry) error {
 			if calls++; calls <= 2 {
 				runtime.Goexit()
 			}
@@ -72,7 +72,7 @@ func TestCloseDoesNotWaitForASinkThatIgnoresItsContext(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				sink, release := stuck()
+				sink, release := blockingSink()
 				trail := start(t, sink, audit.Config{},
 					audit.Timing{BatchSize: 2, AppendTimeout: 20 * time.Second})
 				for i := range 5 {
@@ -112,7 +112,7 @@ func TestDropsDuringCloseAreInTheTrail(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
-		sink := &kept{before: func([]audit.Entry) error { <-gate; return nil }}
+		sink := &fakeSink{before: func([]audit.Entry) error { <-gate; return nil }}
 		trail := start(t, sink, audit.Config{}, audit.Timing{BatchSize: 1, Linger: time.Nanosecond})
 		for range 2 {
 			trail.Observe(t.Context(), completion("k"))
@@ -136,7 +136,7 @@ func TestDropsDuringCloseAreInTheTrail(t *testing.T) {
 }
 
 // The context passed to the sink is canceled after AppendTimeout, or earlier if Close times out.
-func TestSinkIsToldToEnd(t *testing.T) {
+func TestSinkContextIsCanceledOnTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		began, ended := time.Now(), []time.Duration{}
@@ -169,11 +169,11 @@ type sinkFunc func(context.Context, []audit.Entry) error
 func (f sinkFunc) Append(ctx context.Context, entries []audit.Entry) error { return f(ctx, entries) }
 
 // The marker that replaces a rejected entry inherits only its time and its ID, which keeps the IDs consecutive.
-func TestGapOfARejectedEntryKeepsItsIDAndTime(t *testing.T) {
+func TestMarkerForRejectedEntryKeepsIDAndTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var rejected audit.Entry
-		sink := &kept{before: func(entries []audit.Entry) error {
+		sink := &fakeSink{before: func(entries []audit.Entry) error {
 			for _, e := range entries {
 				if e.Event == "fail" {
 					rejected = e
@@ -210,7 +210,7 @@ func TestGapOfARejectedEntryKeepsItsIDAndTime(t *testing.T) {
 }
 
 // If the sink rejects an entry and then its drop marker too, the trail treats the sink as down and backs off.
-func TestASinkThatRejectsEverythingIsPausedFor(t *testing.T) {
+func TestTrailBacksOffWhenSinkRejectsEverything(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var calls atomic.Int32

@@ -27,14 +27,14 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// kept is an in-memory sink. Its before hook lets a test block or fail a call to Append.
-type kept struct {
+// fakeSink is an in-memory sink. Its before hook lets a test block or fail a call to Append.
+type fakeSink struct {
 	mu      sync.Mutex
 	entries []audit.Entry
 	before  func([]audit.Entry) error
 }
 
-func (k *kept) Append(_ context.Context, entries []audit.Entry) error {
+func (k *fakeSink) Append(_ context.Context, entries []audit.Entry) error {
 	if k.before != nil {
 		if err := k.before(entries); err != nil {
 			return err
@@ -74,10 +74,10 @@ func run(t *testing.T, client *dedupe.Client, id string) {
 	}
 }
 
-func TestTrailShowsAnOperationWithoutHoleAndWithoutItsKey(t *testing.T) {
+func TestTrailRecordsEveryStateChangeWithoutRawKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		sink := &kept{}
+		sink := &fakeSink{}
 		trail := start(t, sink, audit.Config{})
 		client := newClient(t, trail)
 		run(t, client, "jane-4242")
@@ -102,7 +102,7 @@ func TestTrailShowsAnOperationWithoutHoleAndWithoutItsKey(t *testing.T) {
 func TestTrailShowsEachAttemptWhileTheOutcomeIsUnknown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		sink := &kept{}
+		sink := &fakeSink{}
 		trail := start(t, sink, audit.Config{})
 		client, key := newClient(t, trail), dedupe.Key{Operation: "refund", ID: "o1"}
 		for _, response := range []error{context.DeadlineExceeded, context.DeadlineExceeded, nil} {
@@ -130,11 +130,11 @@ func TestTrailShowsEachAttemptWhileTheOutcomeIsUnknown(t *testing.T) {
 	})
 }
 
-func TestHangingSinkCostsNoMoreThanTheWait(t *testing.T) {
+func TestHangingSinkDoesNotStallOperations(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
-		sink := &kept{before: func([]audit.Entry) error { <-release; return nil }}
+		sink := &fakeSink{before: func([]audit.Entry) error { <-release; return nil }}
 		trail := start(t, sink, audit.Config{BufferSize: 10}, audit.Timing{BatchSize: 5})
 		client, began := newClient(t, trail), time.Now()
 		for i := range 1000 {
@@ -157,11 +157,11 @@ func TestHangingSinkCostsNoMoreThanTheWait(t *testing.T) {
 	})
 }
 
-func TestSinkThatFailsIsRepeatedInOrder(t *testing.T) {
+func TestSinkIsRetriedAfterErrorOrPanic(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		calls := 0
-		sink := &kept{before: func([]audit.Entry) error {
+		sink := &fakeSink{before: func([]audit.Entry) error {
 			if calls++; calls == 1 {
 				return errors.New("down")
 			} else if calls == 2 {
@@ -181,7 +181,7 @@ func TestSinkThatFailsIsRepeatedInOrder(t *testing.T) {
 	})
 }
 
-func TestFileEndsATornLine(t *testing.T) {
+func TestFileTerminatesPartialLineBeforeAppending(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "audit.jsonl")
 	if err := os.WriteFile(path, []byte(`{"id":"to`), 0o600); err != nil {
@@ -210,7 +210,7 @@ func TestLastDropsAreLoggedAtClose(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		said, gate := &basetest.SyncBuffer{}, make(chan struct{})
-		trail := start(t, &kept{before: func([]audit.Entry) error { <-gate; return nil }},
+		trail := start(t, &fakeSink{before: func([]audit.Entry) error { <-gate; return nil }},
 			audit.Config{BufferSize: 1, Logger: slog.New(slog.NewTextHandler(said, nil))},
 			audit.Timing{BatchSize: 1, EnqueueTimeout: time.Nanosecond})
 		burst := func() {
@@ -244,11 +244,11 @@ func TestLastDropsAreLoggedAtClose(t *testing.T) {
 	})
 }
 
-func TestATrailWithoutDropsAndFailuresLogsNothing(t *testing.T) {
+func TestHealthyTrailLogsNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		said := &basetest.SyncBuffer{}
-		trail := start(t, &kept{}, audit.Config{Logger: slog.New(slog.NewTextHandler(said, nil))})
+		trail := start(t, &fakeSink{}, audit.Config{Logger: slog.New(slog.NewTextHandler(said, nil))})
 		for i := range 300 {
 			trail.Observe(t.Context(), completion(fmt.Sprint("k", i)))
 			time.Sleep(time.Second)
@@ -259,11 +259,11 @@ func TestATrailWithoutDropsAndFailuresLogsNothing(t *testing.T) {
 	})
 }
 
-func TestASinkThatHangsIsLoggedOnceItIsLateAndThenEachLogEvery(t *testing.T) {
+func TestHangingSinkIsLoggedAtTimeoutAndThenPeriodically(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		said := &basetest.SyncBuffer{}
-		sink, release := stuck()
+		sink, release := blockingSink()
 		trail := start(t, sink, audit.Config{Logger: slog.New(slog.NewTextHandler(said, nil))},
 			audit.Timing{Linger: time.Nanosecond, AppendTimeout: 5 * time.Second})
 		trail.Observe(t.Context(), completion("k"))
@@ -288,11 +288,11 @@ func (brokenHandler) Enabled(context.Context, slog.Level) bool { return true }
 
 func (brokenHandler) Handle(context.Context, slog.Record) error { panic("broken") }
 
-func TestALoggerThatPanicsEndsNothing(t *testing.T) {
+func TestTrailSurvivesLoggerPanic(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		calls := 0
-		sink := &kept{before: func([]audit.Entry) error {
+		sink := &fakeSink{before: func([]audit.Entry) error {
 			if calls++; calls == 1 {
 				return errors.New("down")
 			}
@@ -306,11 +306,11 @@ func TestALoggerThatPanicsEndsNothing(t *testing.T) {
 	})
 }
 
-func TestASinkThatIsDownIsLoggedAtMostEachLogEvery(t *testing.T) {
+func TestSinkOutageIsLoggedAtMostOncePerInterval(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		said := &bytes.Buffer{}
-		trail := start(t, &kept{before: func([]audit.Entry) error { return errors.New("down") }},
+		trail := start(t, &fakeSink{before: func([]audit.Entry) error { return errors.New("down") }},
 			audit.Config{Logger: slog.New(slog.NewTextHandler(said, nil))},
 			audit.Timing{MaxBackoff: time.Second})
 		run(t, newClient(t, trail), "K1")
@@ -326,7 +326,7 @@ func TestASinkThatIsDownIsLoggedAtMostEachLogEvery(t *testing.T) {
 	})
 }
 
-func TestBadSettingsAreRejectedTogether(t *testing.T) {
+func TestNewReportsAllInvalidSettings(t *testing.T) {
 	t.Parallel()
 	_, err := audit.New(nil, audit.Config{BufferSize: -1})
 	for _, part := range []string{"sink is nil", "BufferSize"} {

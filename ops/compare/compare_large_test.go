@@ -16,17 +16,17 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestTheOrderOfRecordsDecidesNothing(t *testing.T) {
+func TestResultDoesNotDependOnRecordOrder(t *testing.T) {
 	t.Parallel()
-	tell(t, []scenario{
-		{"one line with the keys of two failed attempts", "unexpected a pay re_1; unexpected b pay re_1", func(d *day) {
+	runScenarios(t, []scenario{
+		{"one line with the keys of two failed attempts", "unexpected a pay re_1; unexpected b pay re_1", func(d *fixture) {
 			d.Steps = []string{"pay"}
 			d.refund("a", d.booksAnd(dedupe.NotCommitted(errLost)))
 			d.refund("b", d.booksAnd(dedupe.NotCommitted(errLost)))
 			d.Lines[0].Reference += " / " + d.Lines[1].Reference
 			d.Lines = d.Lines[:1]
 		}},
-		{"two records with the id of a line whose key is unknown", "missing b pay", func(d *day) {
+		{"two records with the id of a line whose key is unknown", "missing b pay", func(d *fixture) {
 			d.refund("a", returns("re_1", nil))
 			d.refund("b", returns("re_1", nil))
 			d.Lines = []compare.StatementLine{{
@@ -36,16 +36,16 @@ func TestTheOrderOfRecordsDecidesNothing(t *testing.T) {
 	})
 }
 
-// padded is a store that lists its real records followed by pages of synthetic failed refunds that have no steps.
-type padded struct {
+// paddedStore is a store that lists its real records followed by pages of synthetic failed refunds that have no steps.
+type paddedStore struct {
 	store.Store
 
 	pages int
 }
 
-func (p padded) Describe() store.Capabilities { return store.Capabilities{List: p.list} }
+func (p paddedStore) Describe() store.Capabilities { return store.Capabilities{List: p.list} }
 
-func (p padded) list(ctx context.Context, q store.Query) (page store.Page, err error) {
+func (p paddedStore) list(ctx context.Context, q store.Query) (page store.Page, err error) {
 	n, _ := strconv.Atoi(q.Cursor)
 	if n == 0 {
 		page, err = p.Store.Describe().List(ctx, q)
@@ -61,21 +61,21 @@ func (p padded) list(ctx context.Context, q store.Query) (page store.Page, err e
 }
 
 // compareAmongFailures checks that a comparison finds two discrepancies among thousands*1000 unrelated failed records.
-func (d *day) compareAmongFailures(thousands int) {
+func (d *fixture) compareAmongFailures(thousands int) {
 	d.refund("a", d.booksAnd(dedupe.NotCommitted(errLost)))
 	d.deliver("b", step{"pay", returns("re_9", nil)}, step{"hold", returns("", errLost)})
-	d.use(padded{engine.FromClient(d.client.Dedupe).Store(), thousands})
+	d.use(paddedStore{engine.FromClient(d.client.Dedupe).Store(), thousands})
 	time.Sleep(24 * time.Hour)
 	found := must(compare.Run(d.t.Context(), d.client.Dedupe, d.Statement))
-	if got, want := inWords(found.Discrepancies), "unexpected a pay re_1; missing b pay"; got != want {
+	if got, want := summarize(found.Discrepancies), "unexpected a pay re_1; missing b pay"; got != want {
 		d.t.Errorf("got %q, want %q", got, want)
 	}
 }
 
 // This test measures the whole heap, so it must not run in parallel.
-func TestCompareNeedsNoMoreMemoryForALargerTable(t *testing.T) {
+func TestCompareMemoryDoesNotGrowWithTableSize(t *testing.T) {
 	basetest.SkipIfShort(t)
-	onADay(t, func(d *day) {
+	withFixture(t, func(d *fixture) {
 		var heaps []int64
 		d.Progress = func(p compare.ScanProgress) {
 			if thousands := p.Scanned / 1000; thousands == 50 || thousands == 250 {
@@ -94,5 +94,5 @@ func TestCompareNeedsNoMoreMemoryForALargerTable(t *testing.T) {
 
 func TestCompareWorksWithoutATemporaryDirectory(t *testing.T) {
 	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "absent"))
-	onADay(t, func(d *day) { d.compareAmongFailures(21) })
+	withFixture(t, func(d *fixture) { d.compareAmongFailures(21) })
 }

@@ -37,9 +37,9 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// day simulates a day of refunds in fake time. Its bank ignores idempotency keys and adds a statement line for every
+// fixture simulates a day of refunds in fake time. Its bank ignores idempotency keys and adds a statement line for every
 // payment. The statement's period ends at the next midnight.
-type day struct {
+type fixture struct {
 	compare.Statement
 
 	t        *testing.T
@@ -58,10 +58,10 @@ type step struct {
 	do   stepEffect
 }
 
-func onADay(t *testing.T, scenario func(d *day)) {
+func withFixture(t *testing.T, scenario func(d *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		d := &day{t: t, scope: compare.Scope{Operation: "refund"}}
+		d := &fixture{t: t, scope: compare.Scope{Operation: "refund"}}
 		now := time.Now()
 		d.Statement = compare.Statement{Scope: d.scope, From: now.AddDate(0, 0, -1), To: now.AddDate(0, 0, 1)}
 		d.recovery = reconcile.Lookup(time.Minute, reconcile.Step("pay", d.find), reconcile.Step("hold", d.find))
@@ -71,16 +71,16 @@ func onADay(t *testing.T, scenario func(d *day)) {
 	})
 }
 
-func (d *day) use(records store.Store) {
+func (d *fixture) use(records store.Store) {
 	client := must(dedupe.NewClient(records, dedupe.Config{MaxAttempts: 20, Logger: slog.New(slog.DiscardHandler)}))
 	d.client = &admin.Client{Dedupe: client, AuditSink: &audit.Memory{}}
 }
 
-func (d *day) key(id string) dedupe.Key {
+func (d *fixture) key(id string) dedupe.Key {
 	return dedupe.Key{Tenant: d.scope.Tenant, Operation: d.scope.Operation, ID: id}
 }
 
-func (d *day) book(_ context.Context, key string) (string, error) {
+func (d *fixture) book(_ context.Context, key string) (string, error) {
 	d.serial++
 	id := fmt.Sprint("re_", d.serial)
 	d.Lines = append(d.Lines, compare.StatementLine{Number: d.serial, Reference: key, ID: id})
@@ -88,15 +88,15 @@ func (d *day) book(_ context.Context, key string) (string, error) {
 }
 
 // booksAnd returns a step function that books the refund but still returns err.
-func (d *day) booksAnd(err error) stepEffect {
+func (d *fixture) booksAnd(err error) stepEffect {
 	return func(ctx context.Context, key string) (string, error) {
 		_, _ = d.book(ctx, key)
 		return "", err
 	}
 }
 
-// retries books the refund twice, simulating an SDK that resends its request.
-func (d *day) retries(ctx context.Context, key string) (string, error) {
+// bookTwice books the refund twice, simulating an SDK that resends its request.
+func (d *fixture) bookTwice(ctx context.Context, key string) (string, error) {
 	_, _ = d.book(ctx, key)
 	return d.book(ctx, key)
 }
@@ -105,7 +105,7 @@ func returns(id string, err error) stepEffect {
 	return func(context.Context, string) (string, error) { return id, err }
 }
 
-func (d *day) find(_ context.Context, q reconcile.Query) (string, bool, error) {
+func (d *fixture) find(_ context.Context, q reconcile.Query) (string, bool, error) {
 	i := slices.IndexFunc(d.Lines, func(l compare.StatementLine) bool { return l.Reference == q.DownstreamKey })
 	if i < 0 || d.blind {
 		return "", false, nil
@@ -114,7 +114,7 @@ func (d *day) find(_ context.Context, q reconcile.Query) (string, bool, error) {
 }
 
 // deliver runs a handler with the given steps and then advances the clock by ten minutes.
-func (d *day) deliver(id string, steps ...step) {
+func (d *fixture) deliver(id string, steps ...step) {
 	_, _ = dedupe.Do(d.t.Context(), d.client.Dedupe, d.key(id), []byte(`{}`), d.recovery,
 		func(ctx context.Context, op *dedupe.Operation) (id string, err error) {
 			for _, s := range steps {
@@ -128,13 +128,13 @@ func (d *day) deliver(id string, steps ...step) {
 }
 
 // refund delivers the same message once per effect, using that effect as the "pay" step.
-func (d *day) refund(id string, effects ...stepEffect) {
+func (d *fixture) refund(id string, effects ...stepEffect) {
 	for _, pay := range effects {
 		d.deliver(id, step{"pay", pay})
 	}
 }
 
-func (d *day) decide(id string, action admin.Action) {
+func (d *fixture) decide(id string, action admin.Action) {
 	rec := must(engine.FromClient(d.client.Dedupe).Load(d.t.Context(), d.key(id)))
 	must(d.client.Decide(d.t.Context(), rec, admin.Decision{
 		Action: action, By: admin.Actor{Name: "ann", Reason: "ticket 4711"},
@@ -143,7 +143,7 @@ func (d *day) decide(id string, action admin.Action) {
 }
 
 // compare advances the clock by a day, runs the comparison, and checks its error against d.gap.
-func (d *day) compare() compare.Comparison {
+func (d *fixture) compare() compare.Comparison {
 	time.Sleep(24 * time.Hour)
 	found, err := compare.Run(d.t.Context(), d.client.Dedupe, d.Statement)
 	hasGap := errors.Is(err, compare.ErrInconclusive) && strings.Contains(err.Error(), d.gap)
@@ -154,14 +154,14 @@ func (d *day) compare() compare.Comparison {
 	return found
 }
 
-// shuffled is a store that returns each page's records in a random order determined by seed.
-type shuffled struct {
+// shuffledStore is a store that returns each page's records in a random order determined by seed.
+type shuffledStore struct {
 	store.Store
 
 	seed uint64
 }
 
-func (s shuffled) Describe() store.Capabilities {
+func (s shuffledStore) Describe() store.Capabilities {
 	return store.Capabilities{List: func(ctx context.Context, q store.Query) (store.Page, error) {
 		page, err := s.Store.Describe().List(ctx, q)
 		rand.New(rand.NewPCG(s.seed, 0)).Shuffle(len(page.Records), reflect.Swapper(page.Records))
@@ -171,10 +171,10 @@ func (s shuffled) Describe() store.Capabilities {
 
 // checkOtherOrders checks that the comparison gives the same result when the records are shuffled, because a parallel
 // scan can return them in any order.
-func (d *day) checkOtherOrders(want compare.Comparison, wantErr error) {
+func (d *fixture) checkOtherOrders(want compare.Comparison, wantErr error) {
 	records := engine.FromClient(d.client.Dedupe).Store()
 	for seed := range uint64(8) {
-		client := must(dedupe.NewClient(shuffled{records, seed}, dedupe.Config{}))
+		client := must(dedupe.NewClient(shuffledStore{records, seed}, dedupe.Config{}))
 		got, err := compare.Run(d.t.Context(), client, d.Statement)
 		if !reflect.DeepEqual(got, want) || fmt.Sprint(err) != fmt.Sprint(wantErr) {
 			d.t.Fatalf("with shuffled records: got %+v, %v\nwant %+v, %v", got, err, want, wantErr)
@@ -182,8 +182,8 @@ func (d *day) checkOtherOrders(want compare.Comparison, wantErr error) {
 	}
 }
 
-// inWords formats each discrepancy as its kind, key, step and statement line IDs.
-func inWords(all []compare.Discrepancy) string {
+// summarize formats each discrepancy as its kind, key, step and statement line IDs.
+func summarize(all []compare.Discrepancy) string {
 	var texts []string
 	for _, d := range all {
 		words := []string{string(d.Kind), d.Key.Tenant, d.Key.ID, d.Step}
@@ -200,16 +200,16 @@ func inWords(all []compare.Discrepancy) string {
 // A scenario is a test case that consists of a day's events and the discrepancies they should produce.
 type scenario struct {
 	name, want string
-	happen     func(d *day)
+	run        func(d *fixture)
 }
 
-func tell(t *testing.T, scenarios []scenario) {
+func runScenarios(t *testing.T, scenarios []scenario) {
 	t.Helper()
 	for _, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
-			onADay(t, func(d *day) {
-				s.happen(d)
-				if got := inWords(d.compare().Discrepancies); got != s.want {
+			withFixture(t, func(d *fixture) {
+				s.run(d)
+				if got := summarize(d.compare().Discrepancies); got != s.want {
 					d.t.Errorf("got %q, want %q", got, s.want)
 				}
 			})

@@ -60,7 +60,7 @@ func (c *statementComparer) addPartialHistoryRecord(v *partialHistoryRecord) {
 			e.step, e.providerID, e.expected, e.retried, e.startedAt, e.endedAt, e.firstAttemptAt,
 		})
 	}
-	c.spooledRecords.add(s)
+	c.spilledRecords.add(s)
 }
 
 func (s diskSpilledRecord) toPartialHistoryRecord() *partialHistoryRecord {
@@ -91,7 +91,7 @@ func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) erro
 		for _, v := range c.incomplete {
 			c.matchLinesByGuessedKeys(v, names, keys)
 		}
-		for i, s := range c.spooledRecords.all() {
+		for i, s := range c.spilledRecords.all() {
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
@@ -110,7 +110,7 @@ func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) erro
 	for _, v := range c.incomplete {
 		c.deferredSteps = append(c.deferredSteps, v.effects...)
 	}
-	for i, s := range c.spooledRecords.all() {
+	for i, s := range c.spilledRecords.all() {
 		if !moved[i] {
 			c.compareUnambiguousSteps(s.toPartialHistoryRecord().effects)
 		}

@@ -10,12 +10,12 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-func TestOnlyAnOrderWithAllItsStepsIsPaid(t *testing.T) {
+func TestOrderIsPaidOnlyIfAllStepsAreBooked(t *testing.T) {
 	t.Parallel()
-	onADay(t, func(d *day) {
+	withFixture(t, func(d *fixture) {
 		hold := step{"hold", d.book}
 		d.deliver("paid", hold, step{"pay/x", d.book})
-		d.deliver("twice", hold, step{"pay/x", d.retries})
+		d.deliver("twice", hold, step{"pay/x", d.bookTwice})
 		d.deliver("half", hold, step{"pay/x", newKey})
 		d.deliver("unlisted", hold)
 		for _, pay := range []stepEffect{newKey, newKey, d.book} {
@@ -38,7 +38,7 @@ func TestOnlyAnOrderWithAllItsStepsIsPaid(t *testing.T) {
 		if want := []dedupe.Key{d.key("never")}; !slices.Equal(got.Unpaid, want) {
 			t.Errorf("got unpaid keys %v, want %v", got.Unpaid, want)
 		}
-		if got, want := inWords(got.Discrepancies), "duplicate twice pay/x re_4 re_5; no_record re_7"; got != want {
+		if got, want := summarize(got.Discrepancies), "duplicate twice pay/x re_4 re_5; no_record re_7"; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	})
@@ -54,24 +54,24 @@ func TestAnOrderWithoutStepsIsRejected(t *testing.T) {
 
 // If a bank export contains no downstream keys, its lines must be reported as discrepancies. Otherwise they would be
 // mistaken for fees, and their orders would be paid again.
-func TestAnExportWithoutAnyKeyNeedsAnOperator(t *testing.T) {
+func TestExportWithoutKeysIsReportedAsDiscrepancy(t *testing.T) {
 	t.Parallel()
-	onADay(t, func(d *day) {
+	withFixture(t, func(d *fixture) {
 		d.refund("a", d.book)
 		d.refund("b", d.book)
 		d.Lines[1] = compare.StatementLine{File: "other-bank.csv", Reference: "Refund", ID: "re_2"}
 		steps := []string{"pay"}
 		orders := []compare.RequestedOperation{{Key: d.key("a"), Steps: steps}, {Key: d.key("b"), Steps: steps}}
-		if got, want := inWords(must(compare.FindPaid(orders, d.Lines)).Discrepancies), "no_record re_2"; got != want {
+		if got, want := summarize(must(compare.FindPaid(orders, d.Lines)).Discrepancies), "no_record re_2"; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	})
 }
 
-func TestThePaymentOfARetriedImportIsFoundAfterASecondRestore(t *testing.T) {
+func TestPaymentForRetriedImportIsFoundAfterSecondRestore(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ retries, newKeys int }{{1, 0}, {4, 0}, {1, 3}, {2, 2}} {
-		onADay(t, func(d *day) {
+		withFixture(t, func(d *fixture) {
 			d.refund("plain", d.book)
 			d.importKey("a")
 			d.decide("a", admin.ActionTerminate)
@@ -99,9 +99,9 @@ func TestThePaymentOfARetriedImportIsFoundAfterASecondRestore(t *testing.T) {
 	}
 }
 
-func TestTheRetryOfARightImportShowsAsASecondPayment(t *testing.T) {
+func TestRetryingAnImportedPaidOrderIsReportedAsDuplicate(t *testing.T) {
 	t.Parallel()
-	onADay(t, func(d *day) {
+	withFixture(t, func(d *fixture) {
 		d.refund("a", d.book)
 		d.use(memstore.New())
 		d.importKey("a")
@@ -110,7 +110,7 @@ func TestTheRetryOfARightImportShowsAsASecondPayment(t *testing.T) {
 		d.refund("a", d.book)
 		paid := must(compare.FindPaid([]compare.RequestedOperation{{Key: d.key("a"), Steps: []string{"pay"}}}, d.Lines))
 		for _, found := range [][]compare.Discrepancy{paid.Discrepancies, d.compare().Discrepancies} {
-			if got, want := inWords(found), "duplicate a pay re_1 re_2"; got != want {
+			if got, want := summarize(found), "duplicate a pay re_1 re_2"; got != want {
 				d.t.Errorf("got %q, want %q", got, want)
 			}
 		}

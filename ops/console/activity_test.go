@@ -18,8 +18,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// completed adds n evenly spaced completion entries to the audit trail, ending at the current time.
-func completed(t *testing.T, w *testEnv, tenant string, n int, apart time.Duration) {
+// addCompletions adds n evenly spaced completion entries to the audit trail, ending at the current time.
+func addCompletions(t *testing.T, w *testEnv, tenant string, n int, apart time.Duration) {
 	t.Helper()
 	for i := range n {
 		key := dedupe.Key{Tenant: tenant, Operation: "refund", ID: fmt.Sprint(tenant, "-", i)}
@@ -30,25 +30,25 @@ func completed(t *testing.T, w *testEnv, tenant string, n int, apart time.Durati
 	}
 }
 
-func counts(state, n string) string {
+func countHTML(state, n string) string {
 	return "<small>" + state + "</small> <strong>" + n + "</strong>"
 }
 
-func TestAHealthyDayShowsTheActivity(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
-		completed(t, w, "acme", 100, time.Hour/2) // 48 of these fall within the last 24 hours.
+func TestOverviewShowsActivityWhenNothingNeedsAttention(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		addCompletions(t, w, "acme", 100, time.Hour/2) // 48 of these fall within the last 24 hours.
 		w.OpenPage("").WantAbsent("acme-99")
 		basetest.WantEqual(t, "reads during an incident", w.Trail.Reads.Load(), 0)
-		pass(time.Second)
+		advanceTime(time.Second)
 		w.OpenPage(operation("order-17")).Click(consoletest.CompleteAllLabel).Submit("Resolve", "reason=paid")
-		p := w.OpenPage("").WantHTML("Nothing needs you", counts("Completed", "49"), counts("Unknown", "1"),
-			counts("Failed", "0"), "per 30 min", "order-17", "Decided by ann", "acme-99", "1.5 s")
+		p := w.OpenPage("").WantHTML("Nothing needs you", countHTML("Completed", "49"), countHTML("Unknown", "1"),
+			countHTML("Failed", "0"), "per 30 min", "order-17", "Decided by ann", "acme-99", "1.5 s")
 		p.WantAbsent("acme-90").WantAbsent("not shown").Click("See more").WantHTML("acme-52").WantAbsent("acme-51")
 	})
 }
 
 func TestEachOutcomeHasItsOwnColorInTheLegend(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		for _, state := range []string{"exhausted", "partial"} { // The legend always shows the other states.
 			basetest.Must(t, w.Trail.Append(t.Context(), []audit.Entry{{
 				Time: time.Now(), Event: "fail", From: "in_progress", To: state, Operation: "refund", KeyHash: state,
@@ -70,56 +70,56 @@ func TestEachOutcomeHasItsOwnColorInTheLegend(t *testing.T) {
 
 // The activity page reads no records, and all open tabs share one read of the audit trail (rules 1 and 3).
 func TestTabsShareOneReadOfTheActivity(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		for _, ref := range []string{"activity", "activity?state=failed", "activity?q=order"} {
 			w.OpenPage(ref)
 		}
 		basetest.WantEqual(t, "reads", w.Trail.Reads.Load(), 1)
 		basetest.WantEqual(t, "records read", w.Store.Loads.Load(), 0)
-		pass(11 * time.Second)
+		advanceTime(11 * time.Second)
 		w.Trail.Down = true
 		w.OpenPage("activity").WantHTML("could not be read: the server is down").WantAbsent("no outcomes")
 	})
 }
 
-func TestABusyDaySaysWhatItHasNotRead(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
-		pass(time.Hour)
-		completed(t, w, "acme", 2500, 100*time.Millisecond)
-		w.OpenPage("activity").WantHTML(counts("Completed", "2,000"), `class="unread"`, "Up to 50 per 5 s",
+func TestActivityPageReportsTruncation(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		advanceTime(time.Hour)
+		addCompletions(t, w, "acme", 2500, 100*time.Millisecond)
+		w.OpenPage("activity").WantHTML(countHTML("Completed", "2,000"), `class="unread"`, "Up to 50 per 5 s",
 			"Activity before 00:56:40 UTC is not shown", "1,950 more")
 	})
 }
 
-func TestActivityStaysInTheScope(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
-		completed(t, w, "acme", 2, time.Second)
-		completed(t, w, "other", 3, time.Second)
-		w.OpenPage("").WantHTML(counts("Completed", "2"), counts("Unknown", "0"), "acme-1").WantAbsent("other-")
+func TestActivityIsLimitedToScope(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		addCompletions(t, w, "acme", 2, time.Second)
+		addCompletions(t, w, "other", 3, time.Second)
+		w.OpenPage("").WantHTML(countHTML("Completed", "2"), countHTML("Unknown", "0"), "acme-1").WantAbsent("other-")
 		w.OpenPage("activity?q=other-1").WantHTML("No operation").WantAbsent(">other-1")
 		hash := dedupe.Key{Tenant: "other", Operation: "refund", ID: "other-1"}.Hash()
 		for _, tenant := range []string{"other", "acme", ""} {
 			p := w.OpenPage("history?operation=refund&tenant=" + tenant + "&hash=" + hash).WantAbsent("other-1")
 			basetest.WantEqual(t, "as "+tenant, p.Status, http.StatusNotFound)
 		}
-		pass(time.Minute)
-		completed(t, w, "other", 2001, time.Millisecond)
+		advanceTime(time.Minute)
+		addCompletions(t, w, "other", 2001, time.Millisecond)
 		w.OpenPage("activity").WantHTML("is not shown or counted").WantAbsent("no outcomes").WantAbsent("other-")
 	}, func(c *console.Config) { c.Scope.Tenant = "acme" })
 }
 
-func TestActivitySaysHowToGetWhatIsMissing(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+func TestActivityPageExplainsMissingConfiguration(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		w.OpenPage("activity").WantHTML("set <code>IncludeDetails</code>")
-		pass(25 * time.Hour)
+		advanceTime(25 * time.Hour)
 		w.OpenPage("activity").WantHTML("no outcomes from the last day", "Trail.Observe")
 		w.Config.Client.AuditReader = nil
 		w.OpenPage("activity").WantHTML("needs an audit trail", "--audit-table")
 	})
 }
 
-func TestARowWithoutAKeyLeadsToItsTimeline(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+func TestRowWithOnlyAKeyHashLinksToTimeline(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		w.RunRefund("order-16", nil)
 		p := w.OpenPage("activity").WantAbsent("order-1")
 		p.Click("hash:"+consoletest.RefundKey("order-17").Hash()).WantHTML("<h1>order-17", "Ask the provider")
@@ -128,13 +128,13 @@ func TestARowWithoutAKeyLeadsToItsTimeline(t *testing.T) {
 	})
 }
 
-func TestATimelineHasEachAttemptAndOutlivesTheRecord(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+func TestTimelineShowsEveryAttemptEvenAfterRecordIsDeleted(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		w.Trail.Details = true
 		key := consoletest.RefundKey("payout-1")
 		payout := consoletest.ThreeStepPayout{Dedupe: w.Config.Client.Dedupe, Key: key, Recovery: dedupe.AtMostOnce()}
 		payout.RunOnce(t.Context(), dedupe.NotCommitted(errors.New("bank: <closed>")))
-		pass(time.Minute + 123*time.Millisecond)
+		advanceTime(time.Minute + 123*time.Millisecond)
 		payout.RunOnce(t.Context(), nil)
 		story := []string{
 			"12.50 <b>EUR", "Attempt 1", "“reserve”: completed", "“transfer”: tried, no effect",
@@ -151,12 +151,12 @@ func TestATimelineHasEachAttemptAndOutlivesTheRecord(t *testing.T) {
 	})
 }
 
-func TestTheTrailAddsTheStepsThatARecordHasDropped(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+func TestStepsDroppedFromRecordAreShownFromAuditTrail(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		key := consoletest.RefundKey("payout-1")
 		payout := consoletest.ThreeStepPayout{Dedupe: w.Config.Client.Dedupe, Key: key, Recovery: dedupe.AtMostOnce()}
 		payout.RunOnce(t.Context(), dedupe.NotCommitted(errors.New("bank: 503")))
-		pass(time.Minute)
+		advanceTime(time.Minute)
 		w.OpenPage(operation("payout-1")).WantHTML("<strong>reserve<", ">Completed<", "<strong>transfer<",
 			"Tried, no effect")
 		// Simulate an attempt that is missing from the audit trail.
@@ -167,18 +167,18 @@ func TestTheTrailAddsTheStepsThatARecordHasDropped(t *testing.T) {
 			rec.Retry.Attempt = 0
 		})
 		payout.RunOnce(t.Context(), nil)
-		pass(time.Minute)
+		advanceTime(time.Minute)
 		w.OpenPage(operation("payout-1")).WantAbsent("Tried, no effect").
 			WantHTML("<strong>reserve<", "<strong>transfer<", "<strong>notify<", "Attempt 2", "Attempts</dt><dd>2<")
 	})
 }
 
-func TestATimelineKeepsTheStepsOfAWorkerThatDied(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+func TestTimelineKeepsStepsOfCrashedWorker(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		w.EditRecord("order-17", func(rec *store.Record) {
 			rec.Key.ID, rec.State, rec.Attention.Reasons = "order-18", store.StateInProgress, 0
 		})
-		pass(time.Hour)
+		advanceTime(time.Hour)
 		w.RunRefund("order-18", nil)
 		w.Store.Delete(consoletest.RefundKey("order-18"))
 		w.OpenPage("activity").Click("hash:"+consoletest.RefundKey("order-18").Hash()).
@@ -187,7 +187,7 @@ func TestATimelineKeepsTheStepsOfAWorkerThatDied(t *testing.T) {
 }
 
 func TestCaughtDeclineDoesNotLookLikeASuccess(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		w.Trail.Details = true
 		key := consoletest.RefundKey("order-99")
 		_, err := dedupe.Do(t.Context(), w.Config.Client.Dedupe, key, []byte("{}"), dedupe.AtMostOnce(),

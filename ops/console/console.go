@@ -120,7 +120,7 @@ type Console struct {
 	templates *template.Template
 	session   *localLoginSession // nil unless Serve runs the console
 
-	watcher    backlogPoller
+	poller     backlogPoller
 	activity   recentOutcomesCache
 	scanner    keyHashScanner
 	dlqBatches map[string]*receivedDLQBatch // keyed by queue name
@@ -146,7 +146,7 @@ func New(cfg Config) (*Console, error) {
 		return nil, fmt.Errorf("console: %w", err)
 	}
 	c.templates = pages
-	c.watcher = backlogPoller{client: c.client, queuesByName: cfg.Client.Queues, scope: triage.Scope(cfg.Scope)}
+	c.poller = backlogPoller{client: c.client, queuesByName: cfg.Client.Queues, scope: triage.Scope(cfg.Scope)}
 	for _, name := range slices.Sorted(maps.Keys(cfg.Client.Queues)) {
 		routing := cfg.routingOf(name)
 		if cfg.Scope.Operation != "" && !slices.Contains(routing.Operations, cfg.Scope.Operation) {
@@ -156,7 +156,7 @@ func New(cfg Config) (*Console, error) {
 		shared := cfg.Scope.Tenant != "" || cfg.Scope.Operation != "" && len(routing.Operations) > 1
 		// A queue's message counts include tenants and operations outside the Scope, so hide them from remote users.
 		// Without Hosts, the console serves only a local user, who can query the broker directly anyway.
-		c.watcher.queues = append(c.watcher.queues, watchedQueue{name: name, hideCounts: shared && len(cfg.Hosts) > 0})
+		c.poller.queues = append(c.poller.queues, watchedQueue{name: name, hideCounts: shared && len(cfg.Hosts) > 0})
 	}
 	c.mux.HandleFunc("GET /assets/{file}", serveAsset)
 	for _, r := range c.endpoints() {

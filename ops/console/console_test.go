@@ -36,8 +36,8 @@ import (
 
 type testEnv = consoletest.Harness
 
-// scene runs a parallel test in fake time, against a console with one refund, order-17, whose outcome is unknown.
-func scene(t *testing.T, test func(*testing.T, *testEnv), changes ...func(*console.Config)) {
+// withConsole runs a parallel test in fake time, against a console with one refund, order-17, whose outcome is unknown.
+func withConsole(t *testing.T, test func(*testing.T, *testEnv), changes ...func(*console.Config)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := consoletest.New(t, changes...)
@@ -47,7 +47,7 @@ func scene(t *testing.T, test func(*testing.T, *testEnv), changes ...func(*conso
 	})
 }
 
-func pass(d time.Duration) {
+func advanceTime(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
@@ -66,7 +66,7 @@ func TestWorksUnderAnyPrefixWithoutJavaScript(t *testing.T) {
 	}
 }
 
-func TestNewNamesEveryWrongSetting(t *testing.T) {
+func TestNewReportsAllInvalidSettings(t *testing.T) {
 	t.Parallel()
 	_, err := console.New(console.Config{Hosts: []string{"https://admin.example.com"}})
 	for _, want := range []string{"set Client", "set Authenticate", "is not a host name"} {
@@ -76,8 +76,8 @@ func TestNewNamesEveryWrongSetting(t *testing.T) {
 	}
 }
 
-func TestADedupeClientAloneGivesAReadOnlyConsoleForThisMachine(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+func TestMinimalConfigIsReadOnlyAndLocalOnly(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		w.OpenPage("").WantHTML("read-only", "cannot tell whether workers are running").
 			Click("order-17").
 			WantHTML("not have permission to make decisions", "A worker claimed it", "has no audit table").
@@ -94,7 +94,7 @@ func TestADedupeClientAloneGivesAReadOnlyConsoleForThisMachine(t *testing.T) {
 
 // The contrast ratio is defined in https://www.w3.org/TR/WCAG22/#dfn-contrast-ratio.
 func TestTextHasEnoughContrastInBothThemes(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		css := w.OpenPage("assets/base.css").Body
 		brightness := func(name string, theme int) float64 {
 			rgb, err := hex.DecodeString(

@@ -39,7 +39,7 @@ type dlqView struct {
 }
 
 func (c *Console) showDeadLetters(ctx context.Context, req authorizedRequest) (pageResponse, error) {
-	s := c.watcher.cachedOrFreshSnapshot(ctx)
+	s := c.poller.cachedOrFreshSnapshot(ctx)
 	p := deadLetterListPage{At: s.polledAt, EmptyQueue: req.form.Get("none")}
 	for _, state := range s.Queues {
 		dlq := c.dlqBatches[state.Name]

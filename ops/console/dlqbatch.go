@@ -99,7 +99,7 @@ func queueNotFoundError() error {
 
 // dlqBatchFor returns the batch of the first queue that carries the operation, or nil.
 func (c *Console) dlqBatchFor(operation string) *receivedDLQBatch {
-	for _, q := range c.watcher.queues {
+	for _, q := range c.poller.queues {
 		if dlq := c.dlqBatches[q.name]; slices.Contains(dlq.routing.Operations, operation) {
 			return dlq
 		}
@@ -175,7 +175,7 @@ func describeUnread(batch *triage.DeadLetterBatch) string {
 func (c *Console) releaseDeadLetters(
 	ctx context.Context, _ authorizedRequest, dlq *receivedDLQBatch,
 ) (pageResponse, error) {
-	defer c.watcher.stale.Store(true)
+	defer c.poller.stale.Store(true)
 	return pageResponse{redirectTo: "deadletters"}, dlq.release(ctx)
 }
 

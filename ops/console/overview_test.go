@@ -16,7 +16,7 @@ import (
 
 // The load on the store must not grow with the number of open tabs (rule 3).
 func TestFiftyTabsShareOnePoll(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		w.Store.Loads.Store(0)
 		for range 6 {
 			var tabs sync.WaitGroup
@@ -24,9 +24,9 @@ func TestFiftyTabsShareOnePoll(t *testing.T) {
 				tabs.Go(func() { basetest.WantEqual(t, "status", w.OpenPage("").Status, http.StatusOK) })
 			}
 			tabs.Wait()
-			pass(5 * time.Second)
+			advanceTime(5 * time.Second)
 		}
-		pass(time.Hour)
+		advanceTime(time.Hour)
 		basetest.WantEqual(t, "attention list reads in 30 s plus an idle hour", w.Store.AttentionLists.Load(), 3)
 		basetest.WantEqual(t, "relay list reads", w.Store.RelayLists.Load(), 3)
 		basetest.WantEqual(t, "loads", w.Store.Loads.Load(), 1)
@@ -55,25 +55,25 @@ func BenchmarkTenThousandOperations(b *testing.B) {
 
 // A page must always show how old its data is (rule 9).
 func TestAFailedPollKeepsTheOldListAndShowsItsAge(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		w.OpenPage("")
-		pass(8 * time.Second)
+		advanceTime(8 * time.Second)
 		w.OpenPage("").WantHTML("Updated", `data-age="8"`, "00:00:00 UTC")
 		w.Store.ListErr = consoletest.ErrDown
-		pass(5 * time.Minute)
+		advanceTime(5 * time.Minute)
 		w.OpenPage("").WantHTML("Cannot tell", "the server is down", "5 min ago", "stale", "order-17")
 		w.Store.ListErr = nil
-		pass(10 * time.Second)
+		advanceTime(10 * time.Second)
 		w.OpenPage("").WantHTML("1 operation needs you", "waited 5 min", "Waiting operations").WantAbsent("stale")
 	})
 }
 
-func taken(r *store.Record) {
+func claimedByReconciler(r *store.Record) {
 	r.Reconcile.Owner, r.Reconcile.Until = "reconciler", time.Now().Add(time.Minute)
 }
 
 // The overview must not show "Nothing needs you" if there is a problem or it was unable to check (rule 10).
-func TestNoFalseAllClear(t *testing.T) {
+func TestOverviewNeverShowsFalseAllClear(t *testing.T) {
 	t.Parallel()
 	for want, change := range map[string]func(*testEnv){
 		"Cannot tell":                 func(w *testEnv) { w.Store.ListErr = consoletest.ErrDown },
@@ -87,11 +87,11 @@ func TestNoFalseAllClear(t *testing.T) {
 		},
 	} {
 		t.Run(want, func(t *testing.T) {
-			scene(t, func(t *testing.T, w *testEnv) {
-				w.EditRecord("order-17", taken)
+			withConsole(t, func(t *testing.T, w *testEnv) {
+				w.EditRecord("order-17", claimedByReconciler)
 				w.OpenPage("").WantHTML("Nothing needs you", "Unknown, reconciling")
 				change(w)
-				pass(10 * time.Second)
+				advanceTime(10 * time.Second)
 				w.OpenPage("").WantHTML(want).WantAbsent("Nothing needs you")
 			})
 		})
@@ -100,43 +100,43 @@ func TestNoFalseAllClear(t *testing.T) {
 
 // The console reads the record before it needs attention. That stale copy must not cause a false all-clear (rule 10).
 func TestAnEarlierReadDoesNotHideAnUnknownOutcome(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		unknown := w.LoadRecord("order-17")
 		w.EditRecord("order-17", func(r *store.Record) {
 			r.State, r.Attention.Reasons, r.Attention.At = store.StateInProgress, 0, time.Time{}
 		})
-		pass(time.Hour)
+		advanceTime(time.Hour)
 		w.OpenPage(operation("order-17"))
 		w.EditRecord("order-17", func(r *store.Record) { *r = unknown })
 		w.OpenPage("").WantHTML("1 operation needs you")
 	})
 }
 
-func TestTheMostHarmfulAndOldestComeFirst(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+func TestOverviewSortsBySeverityThenAge(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		for _, id := range []string{"order-3", "order-2"} {
-			pass(time.Minute)
+			advanceTime(time.Minute)
 			w.AddUnknownRefunds(id)
 		}
-		w.EditRecord("order-17", taken)
+		w.EditRecord("order-17", claimedByReconciler)
 		w.OpenPage("").WantHTML("2 operations need you", "waited 1 min",
 			"<h2>Unknown", "order-3", "order-2", "Unknown, reconciling", "order-17")
 	})
 }
 
-func TestTheTrendLeavesAGapWhereNobodyPolled(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+func TestTrendChartShowsGapForMissingSamples(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		for _, wait := range []time.Duration{10 * time.Second, 80 * time.Second, 10 * time.Second} {
 			w.OpenPage("")
-			pass(wait)
+			advanceTime(wait)
 		}
 		w.OpenPage("").WantHTML(`<polyline points="-3,0 0,0 10,0 "`, `<polyline points="87,0 90,0 100,0 "`,
 			"no samples")
 	})
 }
 
-func TestAnErrorKeepsItsSpelling(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+func TestErrorTextIsShownVerbatim(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		w.RunRefund("mail", errors.New("smtp: 535"))
 		w.OpenPage("").WantHTML("smtp: 535").Click("mail").WantHTML("smtp: 535").WantAbsent("Smtp").
 			WantAbsent(">0:6:refund")
@@ -154,7 +154,7 @@ func addOlder(w *testEnv, n int) {
 }
 
 func TestAnUnknownOutcomeComesBeforeAnyNumberOfOlderRecords(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		addOlder(w, 300)
 		w.Store.Loads.Store(0)
 		w.OpenPage("").WantHTML("301 operations are waiting", "<h2>Unknown", "order-17",
@@ -165,15 +165,15 @@ func TestAnUnknownOutcomeComesBeforeAnyNumberOfOlderRecords(t *testing.T) {
 }
 
 func TestAnAttentionListTooLongToReadDoesNotHideAnUnknownOutcome(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		addOlder(w, 3000)
 		w.Store.ListTime = 2 * time.Second // The request would time out before all pages were read.
 		w.OpenPage("").WantHTML("At least", "may be missing", "<h2>Unknown", "order-17")
 	})
 }
 
-func TestAPartiallyReadAttentionListIsNoAllClear(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+func TestPartiallyReadAttentionListDoesNotShowAllClear(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		w.EditRecord("order-17", exhausted)
 		w.Store.ListTime = 6 * time.Second
 		w.OpenPage("").WantHTML("Cannot tell what needs you").WantAbsent("No operation needs attention")
@@ -181,7 +181,7 @@ func TestAPartiallyReadAttentionListIsNoAllClear(t *testing.T) {
 }
 
 func TestTableWithoutTheIndexIsNeitherAnErrorNorAnAllClear(t *testing.T) {
-	scene(t, func(_ *testing.T, w *testEnv) {
+	withConsole(t, func(_ *testing.T, w *testEnv) {
 		w.Store.ListErr = store.ErrNoIndex
 		w.OpenPage("").WantHTML("This table has no index", "cannot show unknown outcomes").
 			WantAbsent("No operation needs attention").WantAbsent("needs you").WantAbsent("Cannot tell")
@@ -198,13 +198,13 @@ func addUnsent(w *testEnv, id string) {
 }
 
 func TestUnsentMessagesAppearOnceTheRelayIsLate(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		addUnsent(w, "order-17")
 		w.Store.Loads.Store(0)
-		pass(50 * time.Second)
+		advanceTime(50 * time.Second)
 		w.OpenPage("").WantHTML("Nothing needs you")
 		for range 2 {
-			pass(10 * time.Second)
+			advanceTime(10 * time.Second)
 			w.OpenPage("").WantHTML("1 operation needs you", "Enqueued, messages not sent",
 				"relay is running", "order-17")
 		}
@@ -216,13 +216,13 @@ func TestUnsentMessagesAppearOnceTheRelayIsLate(t *testing.T) {
 		w.EditRecord("order-17", func(r *store.Record) {
 			r.Outbox.SentAt, r.Attention.At = time.Now(), time.Time{}
 		})
-		pass(10 * time.Second)
+		advanceTime(10 * time.Second)
 		w.OpenPage("").WantHTML("Nothing needs you")
 	})
 }
 
-func TestAProducersRecordIsNotShownAsWorkDone(t *testing.T) {
-	scene(t, func(_ *testing.T, w *testEnv) {
+func TestProducerRecordIsShownAsEnqueuedNotCompleted(t *testing.T) {
+	withConsole(t, func(_ *testing.T, w *testEnv) {
 		addUnsent(w, "produced")
 		w.EditRecord("produced", func(r *store.Record) {
 			r.Outbox.SentAt, r.Attention.At = time.Now(), time.Time{}
@@ -233,11 +233,11 @@ func TestAProducersRecordIsNotShownAsWorkDone(t *testing.T) {
 }
 
 func TestABacklogOfUnsentMessagesDoesNotHideAnUnknownOutcome(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		for i := range 5000 {
 			addUnsent(w, strconv.Itoa(i))
 		}
-		pass(time.Hour)
+		advanceTime(time.Hour)
 		w.EditRecord("order-17", func(r *store.Record) { r.Attention.At = time.Now() })
 		w.OpenPage("").WantHTML("At least", "waited 60 min", "<h2>Unknown", "order-17", "Enqueued, messages not sent").
 			WantAbsent("5,001")
@@ -245,33 +245,33 @@ func TestABacklogOfUnsentMessagesDoesNotHideAnUnknownOutcome(t *testing.T) {
 }
 
 func TestABacklogOutsideTheScopeDoesNotHideAnUnknownOutcome(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		addUnsent(w, "first")
 		for i := range 9000 {
 			w.EditRecord("first", func(r *store.Record) { r.Key.Operation, r.Key.ID = "accept", strconv.Itoa(i) })
 		}
 		w.Store.Delete(consoletest.RefundKey("first"))
 		w.Store.ListTime = time.Second // The request would time out before the whole backlog was read.
-		pass(time.Hour)
+		advanceTime(time.Hour)
 		w.OpenPage("").WantHTML("1 operation needs you", "<h2>Unknown", "order-17")
 		w.Store.Delete(consoletest.RefundKey("order-17"))
-		pass(10 * time.Second)
+		advanceTime(10 * time.Second)
 		w.OpenPage("").WantHTML("Cannot count the unsent messages")
 	}, func(c *console.Config) { c.Scope.Operation = "refund" })
 }
 
 func TestAnUnreadableRelayListDoesNotHideAnUnknownOutcome(t *testing.T) {
-	scene(t, func(t *testing.T, w *testEnv) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
 		w.Store.RelayErr = consoletest.ErrDown
 		w.OpenPage("").WantHTML("1 operation needs you", "the server is down", "order-17").WantAbsent("stale")
 		w.OpenPage("search?q=order").WantHTML("the server is down") // The search results may be incomplete.
 		w.Store.Delete(consoletest.RefundKey("order-17"))
-		pass(10 * time.Second)
+		advanceTime(10 * time.Second)
 		w.OpenPage("").WantHTML("Cannot count the unsent messages", "the server is down").
 			WantAbsent("too many").WantAbsent("No operation needs attention").
 			WantAbsent("Waiting operations") // the trend chart
 		w.Store.RelayErr = nil
-		pass(10 * time.Second)
+		advanceTime(10 * time.Second)
 		w.OpenPage("").WantHTML("Nothing needs you").WantAbsent("the server is down")
 	})
 }

@@ -164,7 +164,7 @@ func (c *Console) redriveOne(
 	if errors.Is(err, store.ErrConflict) {
 		return changed
 	}
-	if triage.ConcernsOneDeadLetter(err) {
+	if triage.IsPerMessageError(err) {
 		return skippedRowResult(key, "The message stays in the dead-letter queue: "+err.Error())
 	}
 	result := rowResultFromError(key, "The message is back in the queue for a worker to process.", err)

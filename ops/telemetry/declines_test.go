@@ -79,7 +79,7 @@ func (c noCompletions) CompareAndSwap(
 	return c.Store.CompareAndSwap(ctx, key, expect, next)
 }
 
-func TestDeclinesAreExportedBeforeTheFirstOne(t *testing.T) {
+func TestDeclineCountersStartAtZero(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, telemetry.Config{})

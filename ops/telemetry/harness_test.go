@@ -43,7 +43,7 @@ func newHarness(t *testing.T, cfg telemetry.Config) *harness {
 	t.Helper()
 	h := &harness{
 		t: t, reader: sdkmetric.NewManualReader(), spans: tracetest.NewSpanRecorder(),
-		queue: memqueue.New(memqueue.Config{}), store: slow{memstore.New()},
+		queue: memqueue.New(memqueue.Config{}), store: slowStore{memstore.New()},
 	}
 	if cfg.System == "" {
 		cfg.System = telemetry.SQS
@@ -59,10 +59,10 @@ func newHarness(t *testing.T, cfg telemetry.Config) *harness {
 	return h
 }
 
-// slow is a store whose writes take a millisecond. Without the delay, their duration in fake time would be zero.
-type slow struct{ *memstore.Store }
+// slowStore is a store whose writes take a millisecond. Without the delay, their duration in fake time would be zero.
+type slowStore struct{ *memstore.Store }
 
-func (s slow) CompareAndSwap(
+func (s slowStore) CompareAndSwap(
 	ctx context.Context, key dedupe.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
 	time.Sleep(time.Millisecond)
@@ -188,7 +188,7 @@ func (h *harness) spansOf(id string) (all []sdktrace.ReadOnlySpan) {
 	return all
 }
 
-// looksUpInVain returns a recovery that makes the consumer run a reconciler whose lookups always fail.
-func looksUpInVain() dedupe.Recovery {
+// failingLookupRecovery returns a recovery that makes the consumer run a reconciler whose lookups always fail.
+func failingLookupRecovery() dedupe.Recovery {
 	return reconcile.Lookup(time.Minute, reconcile.Step("pay", workertest.FixedLookup(false, workertest.ErrInjected)))
 }

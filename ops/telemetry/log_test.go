@@ -15,7 +15,7 @@ import (
 )
 
 // Each transition is logged once, with only documented fields and without the raw key.
-func TestOneEventForEachTransition(t *testing.T) {
+func TestEachTransitionLogsOneEvent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var text bytes.Buffer
@@ -52,7 +52,7 @@ func TestOneEventForEachTransition(t *testing.T) {
 	})
 }
 
-func TestEventsFollowTheClientsLogRawKeys(t *testing.T) {
+func TestEventsHonorLogRawKeys(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var text bytes.Buffer

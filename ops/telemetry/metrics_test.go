@@ -29,7 +29,7 @@ import (
 func done(context.Context, *dedupe.Operation, refund) (string, error) { return "done", nil }
 
 // A single counter counts every delivery by outcome, so the rates of duplicates and rejections can be derived from it.
-func TestDeliveriesByWhatBecameOfThem(t *testing.T) {
+func TestDeliveriesAreCountedByOutcome(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, telemetry.Config{Destination: "refunds"})
@@ -90,7 +90,7 @@ func TestDeliveriesByWhatBecameOfThem(t *testing.T) {
 	})
 }
 
-func TestIncidents(t *testing.T) {
+func TestIncidentsAreCountedByKind(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, telemetry.Config{})
@@ -128,7 +128,7 @@ func TestUnknownOutcomesAreCounted(t *testing.T) {
 			return "", dedupe.NotCommitted(errors.New("down"))
 		}, consumer.Config{
 			Dedupe:   dedupe.Config{MaxAttempts: 5},
-			Recovery: looksUpInVain(),
+			Recovery: failingLookupRecovery(),
 		})
 		unknown, all := h.sum("claimonce.unknown.records"), h.sum("claimonce.attention.records")
 		if unknown != 1 || all != 2 {
@@ -138,7 +138,7 @@ func TestUnknownOutcomesAreCounted(t *testing.T) {
 }
 
 // A producer can send any number of distinct tenants, keys and IDs, but the number of series must stay bounded.
-func TestNoSeriesForEachKeyOrTenant(t *testing.T) {
+func TestMetricCardinalityIsBounded(t *testing.T) {
 	t.Parallel()
 	for tenants, want := range map[int]int{0: 0, 3: 4} { // A limit of 3 gives three tenants plus "other".
 		synctest.Test(t, func(t *testing.T) {
@@ -170,7 +170,7 @@ func TestNoSeriesForEachKeyOrTenant(t *testing.T) {
 }
 
 // The cost of recording metrics should be negligible compared to a single call to the store.
-func TestCountingAllocatesLittle(t *testing.T) {
+func TestRecordingMetricsStaysWithinAllocationBudget(t *testing.T) {
 	h := newHarness(t, telemetry.Config{MaxTenants: 10})
 	cfg := h.InstrumentConsumer(consumer.Config{})
 	key := dedupe.Key{Tenant: "t", Operation: operation, ID: "k"}
@@ -191,7 +191,7 @@ func TestCountingAllocatesLittle(t *testing.T) {
 	}
 }
 
-func TestNamesOfSystems(t *testing.T) {
+func TestSystemNamesMatchSemanticConventions(t *testing.T) {
 	t.Parallel()
 	for got, want := range map[string]attribute.KeyValue{
 		telemetry.SQS: semconv.MessagingSystemNameAWSSQS, telemetry.Kafka: semconv.MessagingSystemNameKafka,
@@ -202,7 +202,7 @@ func TestNamesOfSystems(t *testing.T) {
 	}
 }
 
-func TestSettingsThatAreWrong(t *testing.T) {
+func TestInvalidSettingsAreRejected(t *testing.T) {
 	t.Parallel()
 	for _, cfg := range []telemetry.Config{
 		{}, {System: telemetry.Kafka, MaxTenants: -1}, {System: telemetry.Kafka, MaxTenants: 1_000_000},
@@ -214,7 +214,7 @@ func TestSettingsThatAreWrong(t *testing.T) {
 }
 
 // A step in a loop is named after its item, so using the step name as a label would create a series for every invoice.
-func TestRoundsOfALoopAreNoLabels(t *testing.T) {
+func TestLoopStepNamesAreNotUsedAsLabels(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, telemetry.Config{})
@@ -223,7 +223,7 @@ func TestRoundsOfALoopAreNoLabels(t *testing.T) {
 			return dedupe.Step(ctx, op, "pay/inv_17", func(context.Context, string) (string, error) {
 				return "", errors.New("pay/inv_17 timed out")
 			})
-		}, consumer.Config{Recovery: looksUpInVain()})
+		}, consumer.Config{Recovery: failingLookupRecovery()})
 		if h.sum("claimonce.reconcile.records") == 0 {
 			t.Error("the reconciler made no lookups, want at least one")
 		}
@@ -236,7 +236,7 @@ func TestRoundsOfALoopAreNoLabels(t *testing.T) {
 }
 
 // Counters of rare events must be exported at zero from the start, or the first event would not show up as an increase.
-func TestWhatIsRareBeginsAtZero(t *testing.T) {
+func TestRareEventCountersStartAtZero(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, telemetry.Config{})
@@ -257,13 +257,13 @@ func TestWhatIsRareBeginsAtZero(t *testing.T) {
 	})
 }
 
-func of(operation string) attribute.KeyValue {
+func opLabel(operation string) attribute.KeyValue {
 	return attribute.String("claimonce.operation", operation)
 }
 
-// startShop starts a worker with two routes: mail, which succeeds, and refund, whose bank is down. Only the refund
+// startTwoRouteWorker starts a worker with two routes: mail, which succeeds, and refund, whose bank is down. Only the refund
 // route has a lookup function.
-func (h *harness) startShop() (stop func()) {
+func (h *harness) startTwoRouteWorker() (stop func()) {
 	h.t.Helper()
 	pay := func(context.Context, *dedupe.Operation, refund) (string, error) {
 		return "", dedupe.Unavailable(errors.New("connection refused"))
@@ -272,7 +272,7 @@ func (h *harness) startShop() (stop func()) {
 		Source: h.queue.Source(), Store: h.store, Logger: slog.New(slog.DiscardHandler),
 		Routes: []consumer.Route{
 			{Operation: "mail", Handler: consumer.JSON(done), Recovery: dedupe.AtLeastOnce()},
-			{Operation: "refund", Handler: consumer.JSON(pay), Recovery: looksUpInVain()},
+			{Operation: "refund", Handler: consumer.JSON(pay), Recovery: failingLookupRecovery()},
 		},
 	})
 	if err != nil {
@@ -292,12 +292,12 @@ func find(all []series, name string, labels ...attribute.KeyValue) int {
 	return -1
 }
 
-func TestTroubleOfOneRouteShowsUnderItsName(t *testing.T) {
+func TestFailuresAreAttributedToTheAffectedRoute(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, telemetry.Config{})
 		h.queue.Send(message("a", "{}", queue.DefaultOperationAttribute, "refund"))
-		defer h.startShop()()
+		defer h.startTwoRouteWorker()()
 		for i := range 10 {
 			h.queue.Send(message(fmt.Sprint(i), "{}", queue.DefaultOperationAttribute, "mail"))
 			workertest.AdvanceFakeTime(time.Minute + 50*time.Millisecond)
@@ -319,8 +319,8 @@ func TestTroubleOfOneRouteShowsUnderItsName(t *testing.T) {
 			{"claimonce.attention.records", nil, 0, 0},
 			{"claimonce.incidents", []attribute.KeyValue{attribute.String("claimonce.kind", "contradicted")}, 0, 0},
 		} {
-			refund := find(all, want.name, append(want.labels, of("refund"))...)
-			mail := find(all, want.name, append(want.labels, of("mail"))...)
+			refund := find(all, want.name, append(want.labels, opLabel("refund"))...)
+			mail := find(all, want.name, append(want.labels, opLabel("mail"))...)
 			if refund != want.refund || mail != want.mail {
 				t.Errorf("got %d for refunds and %d for mails, want %+v", refund, mail, want)
 			}
@@ -328,13 +328,13 @@ func TestTroubleOfOneRouteShowsUnderItsName(t *testing.T) {
 	})
 }
 
-func TestUnknownTypesShareOneLabel(t *testing.T) {
+func TestUnroutedOperationsShareOneLabel(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, telemetry.Config{})
-		defer h.startShop()()
+		defer h.startTwoRouteWorker()()
 		deadLetters := []attribute.KeyValue{
-			of("(no route)"), attribute.String("claimonce.reason", deadletter.UnknownOperation),
+			opLabel("(no route)"), attribute.String("claimonce.reason", deadletter.UnknownOperation),
 		}
 		if got := find(h.collect(), "claimonce.dead_letters", deadLetters...); got != 0 {
 			t.Errorf("at the start: got %d dead letters, want a series at 0", got)

@@ -24,7 +24,7 @@ var rewrite = flag.Bool("rewrite", false, "rewrite the generated tables of docs/
 
 // This test does not run in parallel because, with -rewrite, it modifies a file that other tests read.
 func TestReferenceListsEveryMetricAndReason(t *testing.T) {
-	_, metrics := everything(t)
+	_, metrics := exportAllMetrics(t)
 	page := read(t, reference)
 	want := page
 	for name, table := range map[string]string{

@@ -31,7 +31,7 @@ const (
 
 func traceID(parent string) string { return strings.Split(parent, "-")[1] }
 
-func textOf(s sdktrace.ReadOnlySpan, name string) string {
+func spanAttr(s sdktrace.ReadOnlySpan, name string) string {
 	for _, a := range s.Attributes() {
 		if string(a.Key) == name {
 			return a.Value.String()
@@ -76,14 +76,14 @@ func TestDuplicatesAreLinkedToTheFirstRun(t *testing.T) {
 			linked = linked || l.SpanContext.SpanID() == first.SpanContext().SpanID() &&
 				l.SpanContext.TraceID() == first.SpanContext().TraceID()
 		}
-		if !linked || textOf(second, "claimonce.skipped") != "true" {
+		if !linked || spanAttr(second, "claimonce.skipped") != "true" {
 			t.Errorf("the duplicate's links are %v, want the first run's span", second.Links())
 		}
 	})
 }
 
 // A message that has a trace ID but no idempotency key is rejected.
-func TestATraceIsNoKey(t *testing.T) {
+func TestTraceIDIsNotUsedAsKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, telemetry.Config{})
@@ -97,7 +97,7 @@ func TestATraceIsNoKey(t *testing.T) {
 
 // If the message has no trace context or NewRootSpans is set, each delivery starts a new trace, regardless of the
 // context in which the worker was started.
-func TestNewTraces(t *testing.T) {
+func TestNewRootSpansStartsATracePerDelivery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, telemetry.Config{NewRootSpans: true})
@@ -113,7 +113,7 @@ func TestNewTraces(t *testing.T) {
 	})
 }
 
-func TestSpanHasEachErrorOfTheHandler(t *testing.T) {
+func TestSpanRecordsEveryHandlerError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, telemetry.Config{})
@@ -145,7 +145,7 @@ func TestSpansHoldNoSecrets(t *testing.T) {
 			return "", dedupe.Permanent(errors.New("secret-card"))
 		}, consumer.Config{Recovery: dedupe.AtMostOnce(), Dedupe: dedupe.Config{RedactErrors: true}})
 		s := h.spansOf("secret-key")
-		if len(s) == 0 || s[0].Status().Code != codes.Error || textOf(s[0], "error.type") != deadletter.Failed {
+		if len(s) == 0 || s[0].Status().Code != codes.Error || spanAttr(s[0], "error.type") != deadletter.Failed {
 			t.Fatalf("got %v, want a span with error type %s", s, deadletter.Failed)
 		}
 		for _, span := range s {
@@ -166,7 +166,7 @@ func TestSpansHoldNoSecrets(t *testing.T) {
 }
 
 // When Do is called without a consumer, the link is added to the caller's span.
-func TestDoIsLinkedToo(t *testing.T) {
+func TestDoLinksDuplicateToFirstCall(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, telemetry.Config{})
 	client, err := dedupe.NewClient(h.store, h.InstrumentDedupe(dedupe.Config{}))
@@ -192,12 +192,12 @@ func TestDoIsLinkedToo(t *testing.T) {
 	}
 }
 
-// ten is a sender that, like SQS, rejects messages with more than ten attributes.
-type ten struct{ sent *[]dedupe.OutboxMessage }
+// limitedSender is a sender that, like SQS, rejects messages with more than ten attributes.
+type limitedSender struct{ sent *[]dedupe.OutboxMessage }
 
-func (ten) Describe() store.SenderCapabilities { return store.SenderCapabilities{} }
+func (limitedSender) Describe() store.SenderCapabilities { return store.SenderCapabilities{} }
 
-func (ten) Validate(d store.OutboxBatch) error {
+func (limitedSender) Validate(d store.OutboxBatch) error {
 	for _, m := range d.Messages {
 		if len(m.Attributes) > 10 {
 			return errors.New("too many attributes")
@@ -206,7 +206,7 @@ func (ten) Validate(d store.OutboxBatch) error {
 	return nil
 }
 
-func (s ten) Send(_ context.Context, d store.OutboxBatch) error {
+func (s limitedSender) Send(_ context.Context, d store.OutboxBatch) error {
 	*s.sent = append(*s.sent, d.Messages...)
 	return nil
 }
@@ -227,11 +227,11 @@ func TestOutboxMessagesCarryTheTrace(t *testing.T) {
 				outbox.Send(ctx, op, dedupe.OutboxMessage{
 					To: "b", Attributes: map[string]string{"traceparent": "mine"},
 				}))
-		}, consumer.Config{Dedupe: dedupe.Config{Sender: ten{&sent}}})
+		}, consumer.Config{Dedupe: dedupe.Config{Sender: limitedSender{&sent}}})
 		h.queue.Send(message("full", `{"amount":1}`, "traceparent", firstTrace))
 		h.work(time.Second, func(ctx context.Context, op *dedupe.Operation, _ refund) (string, error) {
 			return "done", outbox.Send(ctx, op, dedupe.OutboxMessage{To: "c", Attributes: full})
-		}, consumer.Config{Dedupe: dedupe.Config{Sender: ten{&sent}}})
+		}, consumer.Config{Dedupe: dedupe.Config{Sender: limitedSender{&sent}}})
 		if len(sent) != 3 {
 			t.Fatalf("%d messages were sent, want 3", len(sent))
 		}
@@ -247,7 +247,7 @@ func TestOutboxMessagesCarryTheTrace(t *testing.T) {
 	})
 }
 
-func TestSpanOfAReplayedFailure(t *testing.T) {
+func TestReplayedFailureSpanIsMarkedSkipped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t, telemetry.Config{})
 		for range 2 {

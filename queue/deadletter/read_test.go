@@ -80,7 +80,7 @@ func TestDeadLetterReadsTheSameWithAnyNumberOfAttributes(t *testing.T) {
 	}
 }
 
-func TestUnreadableAttributeHidesNoOther(t *testing.T) {
+func TestMalformedAttributeDoesNotAffectOthers(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{
 		deadletter.AttributePacked, deadletter.AttributeAttempts, deadletter.AttributeIdentity,
@@ -98,7 +98,7 @@ func TestUnreadableAttributeHidesNoOther(t *testing.T) {
 	}
 }
 
-func TestMessageWithoutAnExplanationReadsAsEmpty(t *testing.T) {
+func TestReadReturnsEmptyMetadataForPlainMessage(t *testing.T) {
 	t.Parallel()
 	if got, err := deadletter.Read(&queue.Message{}); got != (deadletter.Metadata{}) || err != nil {
 		t.Errorf("got %+v and %v, want empty metadata and no error", got, err)

@@ -24,8 +24,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// rejectionOf returns an HTTP 400 response with the given JSON error body.
-func rejectionOf(body string) *http.Response {
+// badRequestResponse returns an HTTP 400 response with the given JSON error body.
+func badRequestResponse(body string) *http.Response {
 	return &http.Response{
 		StatusCode: http.StatusBadRequest, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(body)),
 	}
@@ -44,7 +44,7 @@ func reasons(codes ...string) string {
 // The cases cover the five lists of cancellation reasons in the report below, plus others that could be confused with
 // them. In each list, the first reason belongs to the record's write.
 // Reported elsewhere: all canceled transactions were treated alike. https://github.com/eng-floe/floecat/pull/257
-func TestEveryReasonIsToldApart(t *testing.T) {
+func TestCancellationReasonsAreDistinguished(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		codes    []string
@@ -132,10 +132,10 @@ func TestEveryReasonIsToldApart(t *testing.T) {
 		"unrecognized code": {[]string{"None", "SomethingNew"}, 0, "SomethingNew", nil, "why", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, r till) {
+			inBubble(t, func(t *testing.T, r txHarness) {
 				claim, next, expect := r.claimed(t, "completed")
 				body := reasons(c.codes...)
-				s, requests := r.responds(t, "TransactWriteItems", body, body, body, body, body)
+				s, requests := r.failingStore(t, "TransactWriteItems", body, body, body, body, body)
 				_, err := s.CompareAndSwapWith(t.Context(), next.Key, expect, next,
 					[]types.TransactWriteItem{r.add("s-1")})
 				if *requests != c.requests {
@@ -161,11 +161,11 @@ func TestEveryReasonIsToldApart(t *testing.T) {
 }
 
 // A transaction that conflicts with another one is retried after a short delay.
-func TestTransactionsThatMeetAreTriedAgainSoon(t *testing.T) {
-	inBubble(t, func(t *testing.T, r till) {
+func TestTransactionConflictIsRetriedWithBackoff(t *testing.T) {
+	inBubble(t, func(t *testing.T, r txHarness) {
 		_, next, expect := r.claimed(t, "completed")
 		body := reasons("TransactionConflict", "None")
-		s, requests := r.responds(t, "TransactWriteItems", body, body)
+		s, requests := r.failingStore(t, "TransactWriteItems", body, body)
 		started := time.Now()
 		_, err := s.CompareAndSwapWith(t.Context(), next.Key, expect, next, []types.TransactWriteItem{r.add("s-1")})
 		if err != nil || *requests != 3 {
@@ -179,11 +179,11 @@ func TestTransactionsThatMeetAreTriedAgainSoon(t *testing.T) {
 }
 
 // The store stops retrying a transaction conflict when the caller's context is done.
-func TestTriesEndWithTheContext(t *testing.T) {
-	inBubble(t, func(t *testing.T, r till) {
+func TestConflictRetriesStopWhenContextIsDone(t *testing.T) {
+	inBubble(t, func(t *testing.T, r txHarness) {
 		_, next, expect := r.claimed(t, "completed")
 		body := reasons("TransactionConflict", "None")
-		s, requests := r.responds(t, "TransactWriteItems", body, body, body, body)
+		s, requests := r.failingStore(t, "TransactWriteItems", body, body, body, body)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
 		_, err := s.CompareAndSwapWith(ctx, next.Key, expect, next, []types.TransactWriteItem{r.add("s-1")})
@@ -196,10 +196,10 @@ func TestTriesEndWithTheContext(t *testing.T) {
 
 // Unlike DynamoDB, some servers omit the cancellation reasons. The store then reads the record to determine the
 // outcome.
-func TestCancellationWithoutReasonsIsDecidedByTheRecord(t *testing.T) {
-	inBubble(t, func(t *testing.T, r till) {
+func TestCancellationWithoutReasonsFallsBackToRead(t *testing.T) {
+	inBubble(t, func(t *testing.T, r txHarness) {
 		claim, next, expect := r.claimed(t, "completed")
-		s, _ := r.responds(t, "TransactWriteItems", reasons(), reasons("None", "None"), reasons())
+		s, _ := r.failingStore(t, "TransactWriteItems", reasons(), reasons("None", "None"), reasons())
 		with := []types.TransactWriteItem{r.add("s-1")}
 		for range 2 {
 			_, err := s.CompareAndSwapWith(t.Context(), next.Key, expect, next, with)
@@ -218,10 +218,10 @@ func TestCancellationWithoutReasonsIsDecidedByTheRecord(t *testing.T) {
 
 // When an application write is rejected, only the record shows whether an earlier attempt committed. If the record
 // cannot be read, the outcome is unknown.
-func TestRejectionIsOpenWhileTheRecordCannotBeRead(t *testing.T) {
-	inBubble(t, func(t *testing.T, r till) {
+func TestRejectionIsInconclusiveIfRecordCannotBeRead(t *testing.T) {
+	inBubble(t, func(t *testing.T, r txHarness) {
 		_, next, expect := r.claimed(t, "completed")
-		s, _ := r.responds(t, "TransactWriteItems", reasons("None", "ConditionalCheckFailed"))
+		s, _ := r.failingStore(t, "TransactWriteItems", reasons("None", "ConditionalCheckFailed"))
 		r.server.Inject(awstest.FailBefore("GetItem", 500, "InternalServerError"))
 		_, err := s.CompareAndSwapWith(t.Context(), next.Key, expect, next, []types.TransactWriteItem{r.add("s-1")})
 		if err == nil || errors.Is(err, store.ErrRejected) || errors.Is(err, store.ErrConflict) {
@@ -231,7 +231,7 @@ func TestRejectionIsOpenWhileTheRecordCannotBeRead(t *testing.T) {
 }
 
 // None of these PutItem errors may be mistaken for a duplicate, and the handler must not run after any of them.
-func TestErrorsOfASingleWriteAreNoConflict(t *testing.T) {
+func TestPutItemErrorsAreNotReportedAsConflicts(t *testing.T) {
 	t.Parallel()
 	for code, c := range map[string]struct {
 		message string
@@ -252,13 +252,13 @@ func TestErrorsOfASingleWriteAreNoConflict(t *testing.T) {
 		},
 	} {
 		t.Run(code, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, r till) {
+			inBubble(t, func(t *testing.T, r txHarness) {
 				body := fmt.Sprintf(`{"__type":"com.amazonaws.dynamodb.v20120810#%s","message":%q}`, code, c.message)
 				many := make([]string, 100)
 				for i := range many {
 					many[i] = body
 				}
-				s, _ := r.responds(t, "PutItem", many...)
+				s, _ := r.failingStore(t, "PutItem", many...)
 				rec := sample(t, "claimed")
 				_, err := s.CompareAndSwap(t.Context(), rec.Key, store.AbsentAt(noon), rec)
 				if err == nil || errors.Is(err, store.ErrConflict) ||
@@ -279,7 +279,7 @@ func TestErrorsOfASingleWriteAreNoConflict(t *testing.T) {
 				if !strings.Contains(err.Error(), code) {
 					t.Errorf("got error %q, want it to contain the code %s", err, code)
 				}
-				want(t, newDedupeClient(t, r.store, dedupe.Config{}), key, `1`, outcome.Claimed)
+				wantClaim(t, newDedupeClient(t, r.store, dedupe.Config{}), key, `1`, outcome.Claimed)
 			})
 		})
 	}
@@ -287,11 +287,11 @@ func TestErrorsOfASingleWriteAreNoConflict(t *testing.T) {
 
 // A claim that conflicts with a transaction is retried. This happens when a duplicate arrives while the completion is
 // being written.
-func TestAWriteThatMeetsATransactionIsTriedAgain(t *testing.T) {
-	inBubble(t, func(t *testing.T, r till) {
+func TestPutIsRetriedAfterTransactionConflict(t *testing.T) {
+	inBubble(t, func(t *testing.T, r txHarness) {
 		body := `{"__type":"com.amazonaws.dynamodb.v20120810#TransactionConflictException","message":"Transaction is ` +
 			`ongoing for the item"}`
-		s, requests := r.responds(t, "PutItem", body, body, body)
+		s, requests := r.failingStore(t, "PutItem", body, body, body)
 		rec := sample(t, "claimed")
 		started := time.Now()
 		if _, err := s.CompareAndSwap(t.Context(), rec.Key, store.AbsentAt(noon), rec); err != nil || *requests != 4 {
@@ -306,17 +306,17 @@ func TestAWriteThatMeetsATransactionIsTriedAgain(t *testing.T) {
 
 // The first attempt commits, but its response is lost. The retry is then rejected because of the item that the first
 // attempt wrote, and the cancellation reasons do not show that the record has changed.
-func TestRejectionByItsOwnEffectIsSuccess(t *testing.T) {
+func TestRejectedRetryReturnsTheCommittedRecord(t *testing.T) {
 	t.Parallel()
 	for _, own := range []string{"None", "TransactionConflict", "ThrottlingError"} {
 		t.Run(own, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, r till) {
+			inBubble(t, func(t *testing.T, r txHarness) {
 				_, next, expect := r.claimed(t, "large")
-				with := []types.TransactWriteItem{r.sold("s-1")}
+				with := []types.TransactWriteItem{r.insert("s-1")}
 				if _, err := r.swapWith(t, expect, next, with...); err != nil {
 					t.Fatal(err)
 				}
-				s, _ := r.responds(t, "TransactWriteItems", reasons(own, "None", "ConditionalCheckFailed"))
+				s, _ := r.failingStore(t, "TransactWriteItems", reasons(own, "None", "ConditionalCheckFailed"))
 				current, err := s.CompareAndSwapWith(t.Context(), next.Key, expect, next, with)
 				diff := testdiff.Diff(current, next)
 				if !errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrRejected) || diff != "" {
@@ -329,7 +329,7 @@ func TestRejectionByItsOwnEffectIsSuccess(t *testing.T) {
 
 // DynamoDB might reject an item that passed the size check in item.go. An oversized record must produce ErrTooLarge,
 // which the dedupe client handles, whereas an oversized application item must produce ErrRejected.
-func TestSizeOfTheRecordIsToldFromThatOfOthers(t *testing.T) {
+func TestSizeErrorsDistinguishRecordFromApplicationItem(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		at int
@@ -338,13 +338,13 @@ func TestSizeOfTheRecordIsToldFromThatOfOthers(t *testing.T) {
 		"the record": {0, store.ErrTooLarge}, "an application item": {1, store.ErrRejected},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, r till) {
+			inBubble(t, func(t *testing.T, r txHarness) {
 				_, next, expect := r.claimed(t, "large")
 				codes := []string{"None", "None"}
 				codes[c.at] = "ValidationError"
 				body := strings.ReplaceAll(reasons(codes...), `"why"`,
 					`"Item size has exceeded the maximum allowed size"`)
-				s, _ := r.responds(t, "TransactWriteItems", body)
+				s, _ := r.failingStore(t, "TransactWriteItems", body)
 				_, err := s.CompareAndSwapWith(t.Context(), next.Key, expect, next,
 					[]types.TransactWriteItem{r.add("s-1")})
 				for _, sentinel := range []error{
@@ -377,7 +377,7 @@ func TestMalformedWriteIsRejected(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h := newHarness(t)
 				client, key := newDedupeClient(t, h.store, dedupe.Config{Transactional: true}), keyOf(t)
-				op := want(t, client, key, `{}`, outcome.Claimed).Operation
+				op := wantClaim(t, client, key, `{}`, outcome.Claimed).Operation
 				start := time.Now()
 				set := dedupetest.RunHandler(t.Context(), op,
 					func(_ context.Context, op *dedupe.Operation) (store.Result, error) {

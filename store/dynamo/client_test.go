@@ -38,8 +38,8 @@ func claim(t *testing.T, client *dedupe.Client, key store.Key, body string) engi
 	return a
 }
 
-// want claims key and fails the test unless the claim has the given outcome.
-func want(t *testing.T, client *dedupe.Client, key store.Key, body string, outcome outcome.Outcome) engine.ClaimResult {
+// wantClaim claims key and fails the test unless the claim has the given outcome.
+func wantClaim(t *testing.T, client *dedupe.Client, key store.Key, body string, outcome outcome.Outcome) engine.ClaimResult {
 	t.Helper()
 	a := claim(t, client, key, body)
 	if a.Outcome != outcome {
@@ -54,8 +54,8 @@ func run(t *testing.T, op *dedupe.Operation, res store.Result, herr error) engin
 		func(context.Context, *dedupe.Operation) (store.Result, error) { return res, herr })
 }
 
-// again opens a new store on the same table, to simulate another process.
-func (e env) again(t *testing.T) *dynamo.Store {
+// reopen opens a new store on the same table, to simulate another process.
+func (e env) reopen(t *testing.T) *dynamo.Store {
 	t.Helper()
 	s, err := newStore(t, e.client, e.table, dynamo.Config{})
 	if err != nil {
@@ -64,15 +64,15 @@ func (e env) again(t *testing.T) *dynamo.Store {
 	return s
 }
 
-// noise returns size bytes of incompressible data. The output is deterministic for a given seed.
-func noise(seed byte, size int) string {
+// randomBody returns size bytes of incompressible data. The output is deterministic for a given seed.
+func randomBody(seed byte, size int) string {
 	b := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{seed}).Read(b) // never fails
 	return string(b)
 }
 
-// replayed returns the result body that is replayed to a duplicate.
-func replayed(t *testing.T, client *dedupe.Client, a engine.ClaimResult) string {
+// replayedBody returns the result body that is replayed to a duplicate.
+func replayedBody(t *testing.T, client *dedupe.Client, a engine.ClaimResult) string {
 	t.Helper()
 	res, err := engine.FromClient(client).ReplayResult(t.Context(), a.Record)
 	if err != nil {

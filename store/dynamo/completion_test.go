@@ -26,7 +26,7 @@ import (
 func TestTxCommitsTheWritesOfAllCalls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := newTill(t)
+		r := newTxHarness(t)
 		sell := func(store store.Store) error {
 			_, err := dedupetest.Do(t.Context(), newDedupeClient(t, store, dedupe.Config{}), keyOf(t), []byte(`{}`),
 				func(_ context.Context, op *dedupe.Operation) (string, error) {
@@ -50,15 +50,15 @@ func TestTxCommitsTheWritesOfAllCalls(t *testing.T) {
 // Several workers repeatedly update one record, each time in a transaction that also records a sale, while requests and
 // responses are dropped and retries are delayed. Every revision that any worker saw in the store must have exactly one
 // sale, and all other revisions must have none.
-func TestEveryRecordHasTheWritesBesideItOnce(t *testing.T) {
+func TestApplicationWritesCommitOncePerStoredRevision(t *testing.T) {
 	t.Parallel()
 	for seed := range basetest.Seeds(t, 8) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				r := newTill(t)
+				r := newTxHarness(t)
 				_, rec, _ := r.claimed(t, "completed")
-				lossy(r, seed)
+				injectTxFaults(r, seed)
 				var mu sync.Mutex
 				sent, stored := map[string]bool{}, map[string]bool{} // keyed by revision
 				var workers sync.WaitGroup
@@ -69,7 +69,7 @@ func TestEveryRecordHasTheWritesBesideItOnce(t *testing.T) {
 						for i := range 12 {
 							next := rec.Clone()
 							next.Revision = fmt.Sprintf("rev-%d-%d", w, i)
-							current = r.insist(t, random, store.AtRevision(current.Revision), next)
+							current = r.retrySwap(t, random, store.AtRevision(current.Revision), next)
 							mu.Lock()
 							sent[next.Revision], stored[current.Revision] = true, true
 							mu.Unlock()
@@ -95,8 +95,8 @@ func TestEveryRecordHasTheWritesBesideItOnce(t *testing.T) {
 	}
 }
 
-// lossy injects random faults into TransactWriteItems calls.
-func lossy(r till, seed uint64) {
+// injectTxFaults injects random faults into TransactWriteItems calls.
+func injectTxFaults(r txHarness, seed uint64) {
 	random := rand.New(rand.NewPCG(seed, 99))
 	for _, f := range []awstest.Fault{
 		awstest.DropResponse("TransactWriteItems"), awstest.DropRequest("TransactWriteItems"),
@@ -107,13 +107,13 @@ func lossy(r till, seed uint64) {
 	}
 }
 
-// insist retries a write until it succeeds or conflicts, as the dedupe client does, and returns the stored record. Some
+// retrySwap retries a write until it succeeds or conflicts, as the dedupe client does, and returns the stored record. Some
 // retries are delayed until DynamoDB's idempotency token has expired.
-func (r till) insist(
+func (r txHarness) retrySwap(
 	t *testing.T, random *rand.Rand, expect store.Precondition, next store.Record,
 ) (current store.Record) {
 	t.Helper()
-	with := []types.TransactWriteItem{r.add(next.Revision), r.sold(next.Revision + "-new")}
+	with := []types.TransactWriteItem{r.add(next.Revision), r.insert(next.Revision + "-new")}
 	for range 100 {
 		current, err := r.store.CompareAndSwapWith(t.Context(), next.Key, expect, next, with)
 		switch {
@@ -122,9 +122,9 @@ func (r till) insist(
 		case errors.Is(err, store.ErrRejected) || errors.Is(err, store.ErrMisconfigured):
 			t.Errorf("%s: %v", next.Revision, err)
 		}
-		pass(time.Duration(random.IntN(100)) * time.Millisecond)
+		advance(time.Duration(random.IntN(100)) * time.Millisecond)
 		if random.IntN(4) == 0 {
-			pass(11 * time.Minute)
+			advance(11 * time.Minute)
 		}
 	}
 	t.Errorf("%s: the write's outcome is still unknown after 100 attempts", next.Revision)

@@ -41,7 +41,7 @@ func TestAttributesAreNamedByTheStoredTags(t *testing.T) {
 	for path, rec := range fieldtest.RecordPerField(t) {
 		it := mustEncode(t, rec)
 		if !hasAttribute(object(it), cmp.Or(exceptions[path], "co_"+path)) {
-			t.Errorf("got the item %s, want the attribute %s", wire(t, it), path)
+			t.Errorf("got the item %s, want the attribute %s", toWire(t, it), path)
 		}
 	}
 }
@@ -121,7 +121,7 @@ func texts(values ...string) types.AttributeValue {
 	return list
 }
 
-func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
+func TestCorruptItemErrorNamesTheInvalidAttribute(t *testing.T) {
 	t.Parallel()
 	text := func(s string) types.AttributeValue { return &types.AttributeValueMemberS{Value: s} }
 	number := func(s string) types.AttributeValue { return &types.AttributeValueMemberN{Value: s} }
@@ -201,7 +201,7 @@ func TestItemsThatThisPackageDoesNotWriteAreNamed(t *testing.T) {
 	}
 }
 
-func TestNewerSchemaIsJudgedBeforeAnythingElse(t *testing.T) {
+func TestSchemaVersionIsCheckedFirst(t *testing.T) {
 	t.Parallel()
 	newer := dynamo.Item{
 		"co_schema":  &types.AttributeValueMemberN{Value: "2"},
@@ -213,7 +213,7 @@ func TestNewerSchemaIsJudgedBeforeAnythingElse(t *testing.T) {
 	}
 }
 
-func TestExpiryThatNoItemCanHoldIsRejected(t *testing.T) {
+func TestOutOfRangeExpiryIsRejected(t *testing.T) {
 	t.Parallel()
 	for _, at := range []time.Time{time.Unix(-1, 0), time.Unix(0, 0), time.UnixMilli(1796126400123 * 1000)} {
 		rec := fullRecord()
@@ -260,7 +260,7 @@ func TestSizesFollowTheDocumentedRules(t *testing.T) {
 	}
 }
 
-func TestSizeIsCheckedBeforeTheWriteWithAllMetadata(t *testing.T) {
+func TestEncodeEnforcesSizeLimitIncludingMetadata(t *testing.T) {
 	t.Parallel()
 	rec := samples()["completed"]
 	rec.Key.ID = strings.Repeat("k", 255)
@@ -350,7 +350,7 @@ func FuzzRoundTrip(f *testing.F) {
 		if err != nil {
 			t.Skip("rejected: ", err)
 		}
-		got, err := dynamo.Decode(rec.Key, unwire(t, wire(t, record)))
+		got, err := dynamo.Decode(rec.Key, fromWire(t, toWire(t, record)))
 		if err != nil {
 			t.Fatalf("cannot decode the encoded record: %v", err)
 		}
@@ -367,7 +367,7 @@ func FuzzDecode(f *testing.F) {
 		if err != nil {
 			f.Fatal(err)
 		}
-		f.Add(wire(f, record))
+		f.Add(toWire(f, record))
 	}
 	golden, err := filepath.Glob("../../tests/compat/v*/dynamo/*.json")
 	if err != nil || len(golden) == 0 {
@@ -387,7 +387,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		it := dynamo.Item{}
 		for name, r := range raw {
-			v, err := unwireValue(r)
+			v, err := fromWireValue(r)
 			if err != nil {
 				t.Skip("input is not a DynamoDB item")
 			}
@@ -411,7 +411,7 @@ func FuzzDecode(f *testing.F) {
 
 // A later release may store results differently, for example encrypted. Replaying such a result without understanding
 // its format would return the wrong data.
-func TestResultOfALaterReleaseIsNotReplayed(t *testing.T) {
+func TestResultWithUnknownFieldIsNotReplayed(t *testing.T) {
 	t.Parallel()
 	rec := store.Record{
 		Schema: 1, Key: store.Key{Operation: "pay", ID: "k"}, State: store.StateCompleted, Revision: "r",
@@ -430,7 +430,7 @@ func TestResultOfALaterReleaseIsNotReplayed(t *testing.T) {
 
 // Releases with the same schema version can share a table. The older one ignores attributes added by the newer one and
 // drops them on its next write, so an attribute that must not be lost requires a new schema version.
-func TestAttributeOfALaterReleaseIsPassedOver(t *testing.T) {
+func TestUnknownAttributeIsIgnored(t *testing.T) {
 	t.Parallel()
 	rec := samples()["claimed"]
 	record := mustEncode(t, rec)

@@ -27,19 +27,19 @@ import (
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
-// shared is a harness with a newly created store whose table also holds another program's items.
-type shared struct {
+// sharedHarness is a harness with a newly created store whose table also holds another program's items.
+type sharedHarness struct {
 	harness
 
 	log *bytes.Buffer
 }
 
-// newShared creates a table with layout l. During cleanup, it fails the test if any of the other program's items
+// newSharedHarness creates a table with layout l. During cleanup, it fails the test if any of the other program's items
 // changed.
-func newShared(t *testing.T, l sharedtable.Layout) shared {
+func newSharedHarness(t *testing.T, l sharedtable.Layout) sharedHarness {
 	t.Helper()
 	server := awstest.New()
-	h := shared{harness{env{client: clientOf(server), table: "app"}, server}, &bytes.Buffer{}}
+	h := sharedHarness{harness{env{client: clientOf(server), table: "app"}, server}, &bytes.Buffer{}}
 	made, err := sharedtable.Create(t.Context(), h.client, h.table, l)
 	if err != nil {
 		t.Fatal(err)
@@ -57,7 +57,7 @@ func newShared(t *testing.T, l sharedtable.Layout) shared {
 	return h
 }
 
-func onEachLayout(t *testing.T, test func(*testing.T, shared, sharedtable.Layout)) {
+func onEachLayout(t *testing.T, test func(*testing.T, sharedHarness, sharedtable.Layout)) {
 	t.Helper()
 	for _, l := range []sharedtable.Layout{
 		sharedtable.SingleTable(),
@@ -68,39 +68,39 @@ func onEachLayout(t *testing.T, test func(*testing.T, shared, sharedtable.Layout
 	} {
 		t.Run(fmt.Sprint(l), func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { test(t, newShared(t, l), l) })
+			synctest.Test(t, func(t *testing.T) { test(t, newSharedHarness(t, l), l) })
 		})
 	}
 }
 
-func (h shared) addIndex(t *testing.T) {
+func (h sharedHarness) addIndex(t *testing.T) {
 	t.Helper()
 	if rep, err := dynamo.Setup(t.Context(), h.client, h.table); err != nil || len(rep.Problems) > 0 {
 		t.Fatalf("Setup: got %+v, %v, want no problems", rep, err)
 	}
 }
 
-func (h shared) fail(call, code string) (remove func()) {
+func (h sharedHarness) fail(call, code string) (remove func()) {
 	return h.server.Inject(awstest.FailBefore(call, http.StatusBadRequest, code))
 }
 
-func (h shared) claim(t *testing.T, rec store.Record) error {
+func (h sharedHarness) claim(t *testing.T, rec store.Record) error {
 	t.Helper()
 	_, err := h.store.CompareAndSwap(t.Context(), rec.Key, store.AbsentAt(noon), rec)
 	return err
 }
 
-func TestStoreKeepsTheContractAmongForeignItems(t *testing.T) {
+func TestStoreConformanceOnSharedTable(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
-	h := newShared(t, sharedtable.SingleTable())
+	h := newSharedHarness(t, sharedtable.SingleTable())
 	h.addIndex(t)
 	storetest.Run(t, storetest.Harness{Open: h.opener(t, dynamo.Config{})})
 }
 
 func TestTTLDeletesOnlyRecordsThatHaveExpired(t *testing.T) {
 	t.Parallel()
-	onEachLayout(t, func(t *testing.T, h shared, l sharedtable.Layout) {
+	onEachLayout(t, func(t *testing.T, h sharedHarness, l sharedtable.Layout) {
 		running, done := samples()["claimed"], sample(t, "completed")
 		h.put(t, store.AbsentAt(noon), running)
 		h.put(t, store.AbsentAt(noon), done)
@@ -117,7 +117,7 @@ func TestTTLDeletesOnlyRecordsThatHaveExpired(t *testing.T) {
 // A release that computed a different key would not find the stored records, and would run every operation again.
 func TestPrimaryKeyOfARecordNeverChanges(t *testing.T) {
 	t.Parallel()
-	h := newShared(t, sharedtable.SingleTable())
+	h := newSharedHarness(t, sharedtable.SingleTable())
 	h.put(t, store.AbsentAt(noon), samples()["claimed"])
 	out, err := h.client.GetItem(t.Context(), &dynamodb.GetItemInput{
 		TableName: &h.table, Key: dynamo.Item{"PK": text("4:acme6:refundk-2"), "SK": text("claimonce#0009a2a2")},
@@ -129,9 +129,9 @@ func TestPrimaryKeyOfARecordNeverChanges(t *testing.T) {
 
 func TestListingsAndPurgeLeaveOutForeignItems(t *testing.T) {
 	t.Parallel()
-	onEachLayout(t, func(t *testing.T, h shared, _ sharedtable.Layout) {
+	onEachLayout(t, func(t *testing.T, h sharedHarness, _ sharedtable.Layout) {
 		h.addIndex(t)
-		recs, expiring := many(rand.New(rand.NewPCG(5, 5)), 60), 0
+		recs, expiring := randomRecords(rand.New(rand.NewPCG(5, 5)), 60), 0
 		for _, rec := range recs {
 			h.put(t, store.AbsentAt(noon), rec)
 			if !rec.ExpiresAt.IsZero() {
@@ -149,7 +149,7 @@ func TestListingsAndPurgeLeaveOutForeignItems(t *testing.T) {
 				}
 			}
 			q.Limit = 1 // This makes some pages end on the other program's items.
-			got, _, _ := pages(t, func(cursor string) (store.Page, error) {
+			got, _, _ := listAllPages(t, func(cursor string) (store.Page, error) {
 				q.Cursor = cursor
 				return h.store.List(t.Context(), q)
 			})
@@ -167,7 +167,7 @@ func TestListingsAndPurgeLeaveOutForeignItems(t *testing.T) {
 
 func TestClaimNeverReplacesAForeignItemWithItsID(t *testing.T) {
 	t.Parallel()
-	onEachLayout(t, func(t *testing.T, h shared, l sharedtable.Layout) {
+	onEachLayout(t, func(t *testing.T, h sharedHarness, l sharedtable.Layout) {
 		key, err := store.ParseStoreID(sharedtable.Lookalike)
 		if err != nil {
 			t.Fatal(err)
@@ -182,7 +182,7 @@ func TestClaimNeverReplacesAForeignItemWithItsID(t *testing.T) {
 	})
 }
 
-func TestPurgeKeepsAnExpiredItemThatIsNoWholeRecord(t *testing.T) {
+func TestPurgeKeepsExpiredCorruptItem(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	it := mustEncode(t, sample(t, "completed"))
@@ -195,7 +195,7 @@ func TestPurgeKeepsAnExpiredItemThatIsNoWholeRecord(t *testing.T) {
 
 func TestTransactionMayWriteTheApplicationsItemsInTheSameTable(t *testing.T) {
 	t.Parallel()
-	h := newShared(t, sharedtable.SingleTable())
+	h := newSharedHarness(t, sharedtable.SingleTable())
 	rec := sample(t, "completed")
 	order := dynamo.Item{"PK": text("ORDER#17"), "SK": text("PAID")}
 	_, err := h.store.CompareAndSwapWith(t.Context(), rec.Key, store.AbsentAt(noon), rec,
@@ -210,9 +210,9 @@ func TestTransactionMayWriteTheApplicationsItemsInTheSameTable(t *testing.T) {
 	}
 }
 
-func TestActiveRegionIsKeptInAnyTable(t *testing.T) {
+func TestActiveRegionWorksWithEveryTableLayout(t *testing.T) {
 	t.Parallel()
-	onEachLayout(t, func(t *testing.T, h shared, _ sharedtable.Layout) {
+	onEachLayout(t, func(t *testing.T, h sharedHarness, _ sharedtable.Layout) {
 		err := errors.Join(h.store.Activate(t.Context()), h.store.Activate(t.Context()))
 		if region, readErr := h.store.ActiveRegion(t.Context()); err != nil || region != "eu-central-1" {
 			t.Errorf("got %q, %v, want eu-central-1", region, errors.Join(err, readErr))
@@ -223,7 +223,7 @@ func TestActiveRegionIsKeptInAnyTable(t *testing.T) {
 func TestLayoutIsReadOncePerProcess(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		h := newShared(t, sharedtable.SingleTable())
+		h := newSharedHarness(t, sharedtable.SingleTable())
 		var all sync.WaitGroup
 		for i := range 8 {
 			all.Go(func() {
@@ -236,21 +236,21 @@ func TestLayoutIsReadOncePerProcess(t *testing.T) {
 		if got := h.server.CallCount(""); got != 8+2 {
 			t.Errorf("got %d calls, want 8 writes and 2 Describe calls", got)
 		}
-		pass(24 * time.Hour)
-		h.requests(t, "a later claim", 1, func() { h.put(t, store.AbsentAt(noon), sampleAt(t, keyAt(8))) })
+		advance(24 * time.Hour)
+		h.wantRequests(t, "a later claim", 1, func() { h.put(t, store.AbsentAt(noon), sampleAt(t, keyAt(8))) })
 	})
 }
 
 // If the store guessed that the key is "id", PutItem would succeed on these tables, but its condition would not detect
 // an existing record for the same operation.
-func TestNothingIsWrittenUnderGuessedKeys(t *testing.T) {
+func TestUnknownKeySchemaPreventsWrites(t *testing.T) {
 	t.Parallel()
 	for _, l := range []sharedtable.Layout{
 		{PartitionKey: "id", SortKey: "co_revision"}, {PartitionKey: "co_revision"},
 	} {
 		for code, needsOperator := range map[string]bool{"AccessDeniedException": true, "ThrottlingException": false} {
 			synctest.Test(t, func(t *testing.T) {
-				h := newShared(t, l)
+				h := newSharedHarness(t, l)
 				h.fail("DescribeTable", code)
 				_, listErr := h.store.List(t.Context(), store.Query{Full: true})
 				for _, err := range []error{h.claim(t, samples()["claimed"]), h.store.Check(t.Context()), listErr} {
@@ -267,10 +267,10 @@ func TestNothingIsWrittenUnderGuessedKeys(t *testing.T) {
 	}
 }
 
-func TestUnknownTTLAttributeIsLoggedAndAskedForAgain(t *testing.T) {
+func TestFailedTTLLookupIsLoggedAndRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		h := newShared(t, sharedtable.SingleTable())
+		h := newSharedHarness(t, sharedtable.SingleTable())
 		remove := h.fail("DescribeTimeToLive", "ThrottlingException")
 		rec := samples()["completed"]
 		h.put(t, store.AbsentAt(noon), rec)
@@ -278,7 +278,7 @@ func TestUnknownTTLAttributeIsLoggedAndAskedForAgain(t *testing.T) {
 			t.Errorf("got the log %q, want a warning", h.log)
 		}
 		remove()
-		pass(2 * time.Minute)
+		advance(2 * time.Minute)
 		h.fail("DescribeTable", "ThrottlingException") // The key schema remains cached.
 		rec.Key.ID = "later"
 		h.put(t, store.AbsentAt(noon), rec)
@@ -288,7 +288,7 @@ func TestUnknownTTLAttributeIsLoggedAndAskedForAgain(t *testing.T) {
 	})
 }
 
-func TestTableThatUsesARecordsAttributeTakesNoWrite(t *testing.T) {
+func TestTableWithReservedKeyOrTTLAttributeIsRejected(t *testing.T) {
 	t.Parallel()
 	for name, l := range map[string]sharedtable.Layout{
 		"co_key":        {PartitionKey: "co_key"},
@@ -296,7 +296,7 @@ func TestTableThatUsesARecordsAttributeTakesNoWrite(t *testing.T) {
 		"co_created_at": {PartitionKey: "id", TTL: "co_created_at"},
 		"co_attempt":    {PartitionKey: "id", TTL: "co_attempt"},
 	} {
-		h := newShared(t, l)
+		h := newSharedHarness(t, l)
 		for _, err := range []error{h.claim(t, samples()["claimed"]), h.store.Check(t.Context())} {
 			if !errors.Is(err, store.ErrMisconfigured) || !strings.Contains(err.Error(), " "+name) {
 				t.Errorf("got %v, want ErrMisconfigured about %s", err, name)
@@ -308,10 +308,10 @@ func TestTableThatUsesARecordsAttributeTakesNoWrite(t *testing.T) {
 	}
 }
 
-func TestPlanChangesNothingAndItsTTLSparesForeignItems(t *testing.T) {
+func TestPlanSetupIsReadOnlyAndTTLKeepsForeignItems(t *testing.T) {
 	t.Parallel()
 	for _, l := range []sharedtable.Layout{{PartitionKey: "id"}, {PartitionKey: "PK", SortKey: "SK"}} {
-		h := newShared(t, l)
+		h := newSharedHarness(t, l)
 		plan, err := dynamo.PlanSetup(t.Context(), h.client, h.table)
 		want := []string{"index attention", "TTL on claimonce_ttl"}
 		if err != nil || !slices.Equal(plan.Changes, want) {
@@ -342,7 +342,7 @@ func TestPlanNeverPutsTTLOnAnAttributeThatOthersMayUse(t *testing.T) {
 }
 
 // DynamoDB rejects an item if one of its attributes has the same name as an index key but a different type.
-func TestAnotherProgramsIndexNeitherStopsNorHoldsRecords(t *testing.T) {
+func TestForeignIndexNeitherRejectsNorContainsRecords(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		hashKey, sortKey string
@@ -389,7 +389,7 @@ func TestAnotherProgramsIndexNeitherStopsNorHoldsRecords(t *testing.T) {
 	}
 }
 
-func TestSetupSaysWhyItAddsNothingToATable(t *testing.T) {
+func TestSetupExplainsWhyItLeavesATableUnchanged(t *testing.T) {
 	t.Parallel()
 	define := func(name string, kind types.ScalarAttributeType) types.AttributeDefinition {
 		return types.AttributeDefinition{AttributeName: &name, AttributeType: kind}

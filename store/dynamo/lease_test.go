@@ -20,29 +20,29 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// fast wraps a store to simulate a worker whose clock runs ahead. Because a synctest bubble has only one clock, it
+// fastClock wraps a store to simulate a worker whose clock runs ahead. Because a synctest bubble has only one clock, it
 // shifts timestamps instead: backward when the worker reads them and forward when the worker writes them.
-type fast struct {
+type fastClock struct {
 	*dynamo.Store
 
 	ahead time.Duration
 }
 
-func (f fast) Describe() store.Capabilities {
+func (f fastClock) Describe() store.Capabilities {
 	caps := f.Store.Describe()
 	caps.ClockSkew = f.ClockSkew
 	return caps
 }
 
 // ClockSkew reports that the skew is unknown.
-func (fast) ClockSkew() (time.Duration, bool) { return 0, false }
+func (fastClock) ClockSkew() (time.Duration, bool) { return 0, false }
 
-func (f fast) Load(ctx context.Context, key store.Key) (store.Record, error) {
+func (f fastClock) Load(ctx context.Context, key store.Key) (store.Record, error) {
 	rec, err := f.Store.Load(ctx, key)
 	return shifted(rec, -f.ahead), err
 }
 
-func (f fast) CompareAndSwap(
+func (f fastClock) CompareAndSwap(
 	ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
 	if _, ok := expect.Revision(); !ok {
@@ -52,16 +52,16 @@ func (f fast) CompareAndSwap(
 	return shifted(current, -f.ahead), err
 }
 
-// measuring also simulates a clock that runs ahead, but reports its skew from the server, as the real store does.
-type measuring struct{ fast }
+// measuredFastClock also simulates a clock that runs ahead, but reports its skew from the server, as the real store does.
+type measuredFastClock struct{ fastClock }
 
-func (m measuring) Describe() store.Capabilities {
+func (m measuredFastClock) Describe() store.Capabilities {
 	caps := m.Store.Describe()
 	caps.ClockSkew = m.ClockSkew
 	return caps
 }
 
-func (m measuring) ClockSkew() (time.Duration, bool) { return m.ahead, true }
+func (m measuredFastClock) ClockSkew() (time.Duration, bool) { return m.ahead, true }
 
 func shifted(rec store.Record, d time.Duration) store.Record {
 	rec = rec.Clone()
@@ -76,19 +76,19 @@ func shifted(rec store.Record, d time.Duration) store.Record {
 	return rec
 }
 
-// A tally collects the transitions reported to Config.Observe.
-type tally struct {
+// A transitionLog collects the transitions reported to Config.Observe.
+type transitionLog struct {
 	mu   sync.Mutex
 	seen []dedupe.Transition
 }
 
-func (c *tally) observe(_ context.Context, o dedupe.Transition) {
+func (c *transitionLog) observe(_ context.Context, o dedupe.Transition) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.seen = append(c.seen, o)
 }
 
-func (c *tally) count(is func(dedupe.Transition) bool) (n int) {
+func (c *transitionLog) count(is func(dedupe.Transition) bool) (n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, o := range c.seen {
@@ -115,7 +115,7 @@ func effectByLostOwner(o dedupe.Transition) bool {
 // the key every second.
 // Reported elsewhere: a worker with a fast clock took over a healthy lease.
 // https://github.com/johanhaleby/occurrent/issues/659
-func TestAFastClockTakesNothingOverWithinTheMargin(t *testing.T) {
+func TestClockSkewWithinMarginDoesNotCauseTakeover(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		margin   time.Duration
@@ -130,13 +130,13 @@ func TestAFastClockTakesNothingOverWithinTheMargin(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				h, told := newHarness(t), &tally{}
+				h, told := newHarness(t), &transitionLog{}
 				cfg := dedupetest.WithEngineTimeouts(
 					dedupe.Config{Lease: 8 * time.Second, MaxClockSkew: c.margin, Observe: told.observe},
 					engine.Timeouts{RenewInterval: 2 * time.Second, LeaseSafetyMargin: time.Second})
-				contender := store.Store(fast{h.again(t), 10 * time.Second})
+				contender := store.Store(fastClock{h.reopen(t), 10 * time.Second})
 				if c.measured {
-					contender = measuring{fast{h.again(t), 10 * time.Second}}
+					contender = measuredFastClock{fastClock{h.reopen(t), 10 * time.Second}}
 				}
 				taken := contend(t, newDedupeClient(t, h.store, cfg), newDedupeClient(t, contender, cfg))
 				if n := told.count(takeover); (n > 0) != c.lost || n > 1 || taken != c.lost {
@@ -158,19 +158,19 @@ func TestAFastClockTakesNothingOverWithinTheMargin(t *testing.T) {
 func contend(t *testing.T, holder, contender *dedupe.Client) (taken bool) {
 	t.Helper()
 	key, ended := keyOf(t), make(chan engine.RunResult, 1)
-	op := want(t, holder, key, `{}`, outcome.Claimed).Operation
+	op := wantClaim(t, holder, key, `{}`, outcome.Claimed).Operation
 	var cause error
 	go func() {
 		ended <- dedupetest.RunHandler(t.Context(), op,
 			func(ctx context.Context, _ *dedupe.Operation) (store.Result, error) {
-				pass(30 * time.Second)
+				advance(30 * time.Second)
 				cause = context.Cause(ctx)
 				return store.Result{Body: []byte("holder")}, nil
 			})
 	}()
 	winner := "holder"
 	for range 29 {
-		pass(time.Second)
+		advance(time.Second)
 		if a := claim(t, contender, key, `{}`); a.Outcome == outcome.Claimed {
 			taken, winner = true, "contender"
 			run(t, engine.WrapOpaque[dedupe.Operation](a.Operation), store.Result{Body: []byte("contender")}, nil)
@@ -181,7 +181,7 @@ func contend(t *testing.T, holder, contender *dedupe.Client) (taken bool) {
 		t.Errorf("holder: got outcome %v, error %v and cancellation cause %v (ErrLeaseLost expected: %v)",
 			set.Outcome, set.Err, cause, taken)
 	}
-	if got := string(want(t, holder, key, `{}`, outcome.Skipped).Record.Result.Body); got != winner {
+	if got := string(wantClaim(t, holder, key, `{}`, outcome.Skipped).Record.Result.Body); got != winner {
 		t.Errorf("replayed %q, want the %s's result", got, winner)
 	}
 	return taken
@@ -190,7 +190,7 @@ func contend(t *testing.T, holder, contender *dedupe.Client) (taken bool) {
 // After the lease holder crashes, each claim comes from a new process that has never seen the record.
 // Reported elsewhere: each new process waited a full lease period before taking over an abandoned lock.
 // https://github.com/cirello-io/dynamolock/issues/778
-func TestANewProcessDecidesFromTheStoredTimes(t *testing.T) {
+func TestNewProcessDetectsLeaseExpiryFromStoredTimestamps(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		recovery dedupe.Recovery
@@ -211,23 +211,23 @@ func TestANewProcessDecidesFromTheStoredTimes(t *testing.T) {
 					return dedupetest.NewClient(t, startedStore(t, h.client, h.table, dynamo.Config{}), c.recovery,
 						dedupe.Config{Lease: lease, MaxClockSkew: margin})
 				}
-				op := want(t, process(), key, `{}`, outcome.Claimed).Operation
+				op := wantClaim(t, process(), key, `{}`, outcome.Claimed).Operation
 				if c.started {
 					startStep(t, engine.WrapOpaque[dedupe.Operation](op), "charge")
 				}
 				started := time.Now()
 				// At 31s the lease has expired, but the margin for clock skew has not. RetryAfter should report the
 				// time that remains.
-				pass(31 * time.Second)
+				advance(31 * time.Second)
 				second, third := process(), process()
-				h.requests(t, "a claim within the margin", 1, func() {
-					a := want(t, second, key, `{}`, outcome.InProgress)
+				h.wantRequests(t, "a claim within the margin", 1, func() {
+					a := wantClaim(t, second, key, `{}`, outcome.InProgress)
 					if a.RetryAfter != lease+margin-31*time.Second {
 						t.Errorf("got RetryAfter %v, want 1s (the rest of the clock skew margin)", a.RetryAfter)
 					}
 				})
-				pass(time.Second + time.Millisecond)
-				h.requests(t, "a claim after the margin", 2, func() { want(t, third, key, `{}`, c.outcome) })
+				advance(time.Second + time.Millisecond)
+				h.wantRequests(t, "a claim after the margin", 2, func() { wantClaim(t, third, key, `{}`, c.outcome) })
 				if waited := time.Since(started); waited != lease+margin+time.Millisecond {
 					t.Errorf("the claims blocked for %v, want them to return immediately",
 						waited-lease-margin-time.Millisecond)
@@ -237,20 +237,20 @@ func TestANewProcessDecidesFromTheStoredTimes(t *testing.T) {
 	}
 }
 
-// ofRenewals reports whether c is a lease renewal, that is, an update that leaves the record in progress.
-func ofRenewals(c awstest.Call) bool {
+// isRenewal reports whether c is a lease renewal, that is, an update that leaves the record in progress.
+func isRenewal(c awstest.Call) bool {
 	return strings.Contains(string(c.Body), ":revision") && strings.Contains(string(c.Body), "in_progress")
 }
 
 // Reported elsewhere: a heartbeat that failed once was never sent again. https://github.com/apache/iceberg/pull/2034
-func TestRenewalsGoOnAfterErrors(t *testing.T) {
+func TestRenewalsContinueAfterErrors(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		h, told, runs, second := newHarness(t), &tally{}, 0, 0
+		h, told, runs, second := newHarness(t), &transitionLog{}, 0, 0
 		var throttled, hung bool
 		throttle := awstest.Throttle("PutItem")
 		throttle.Match = func(c awstest.Call) bool { // Throttle the second renewal, including the SDK's retries.
-			if !ofRenewals(c) {
+			if !isRenewal(c) {
 				return false
 			}
 			second++
@@ -260,28 +260,28 @@ func TestRenewalsGoOnAfterErrors(t *testing.T) {
 		h.server.Inject(throttle)
 		hang := awstest.Delay("PutItem", time.Hour, 0).Once() // Make the third renewal hang.
 		hang.Match = func(c awstest.Call) bool {
-			hung = hung || ofRenewals(c) && second == 5
-			return ofRenewals(c) && second == 5
+			hung = hung || isRenewal(c) && second == 5
+			return isRenewal(c) && second == 5
 		}
 		h.server.Inject(hang)
 		cfg := dedupetest.WithEngineTimeouts(dedupe.Config{Lease: 10 * time.Second, Observe: told.observe},
 			engine.Timeouts{RenewInterval: 2 * time.Second, LeaseSafetyMargin: 2 * time.Second})
-		client, other, key := newDedupeClient(t, h.store, cfg), newDedupeClient(t, h.again(t), cfg), keyOf(t)
-		op, ended := want(t, client, key, `{}`, outcome.Claimed).Operation, make(chan engine.RunResult, 1)
+		client, other, key := newDedupeClient(t, h.store, cfg), newDedupeClient(t, h.reopen(t), cfg), keyOf(t)
+		op, ended := wantClaim(t, client, key, `{}`, outcome.Claimed).Operation, make(chan engine.RunResult, 1)
 		go func() {
 			ended <- dedupetest.RunHandler(t.Context(), op,
 				func(ctx context.Context, _ *dedupe.Operation) (store.Result, error) {
 					runs++
-					pass(20 * time.Second)
+					advance(20 * time.Second)
 					return store.Result{}, context.Cause(ctx)
 				})
 		}()
 		for range 19 {
-			pass(time.Second)
+			advance(time.Second)
 			if until := lockedUntil(t, h, key); !until.After(time.Now()) {
 				t.Errorf("the lease lapsed at %v", until)
 			}
-			want(t, other, key, `{}`, outcome.InProgress)
+			wantClaim(t, other, key, `{}`, outcome.InProgress)
 		}
 		if set := <-ended; set.State != store.StateCompleted || runs != 1 {
 			t.Errorf("got state %v (%v, %v) after %d runs, want completed after one",
@@ -316,8 +316,8 @@ func lockedUntil(t *testing.T, h harness, key store.Key) time.Time {
 func (h harness) skewed(t *testing.T, off func() time.Duration, slow time.Duration, cached bool) *dynamo.Store {
 	t.Helper()
 	base := h.server.Client()
-	s, err := newStore(t, clientWith(way(func(req *http.Request) (*http.Response, error) {
-		pass(slow)
+	s, err := newStore(t, clientWith(httpFunc(func(req *http.Request) (*http.Response, error) {
+		advance(slow)
 		resp, err := base.Do(req)
 		if err == nil {
 			resp.Header.Set("Date", time.Now().Add(off()).UTC().Format(http.TimeFormat))
@@ -325,7 +325,7 @@ func (h harness) skewed(t *testing.T, off func() time.Duration, slow time.Durati
 				resp.Header.Set("Age", "60")
 			}
 		}
-		pass(slow)
+		advance(slow)
 		return resp, err
 	})), h.table, dynamo.Config{})
 	if err != nil {
@@ -334,7 +334,7 @@ func (h harness) skewed(t *testing.T, off func() time.Duration, slow time.Durati
 	return s
 }
 
-func TestClockSkewIsMeasuredToASecond(t *testing.T) {
+func TestClockSkewIsAccurateToOneSecond(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		off         time.Duration // offset of the server's clock
@@ -355,7 +355,7 @@ func TestClockSkewIsMeasuredToASecond(t *testing.T) {
 				if _, ok := s.Describe().ClockSkew(); ok {
 					t.Error("the skew is known before the first call")
 				}
-				pass(370 * time.Millisecond) // Start mid-second, since the Date header has one-second resolution.
+				advance(370 * time.Millisecond) // Start mid-second, since the Date header has one-second resolution.
 				if _, err := s.Load(t.Context(), keyOf(t)); err != nil {
 					t.Fatal(err)
 				}
@@ -367,7 +367,7 @@ func TestClockSkewIsMeasuredToASecond(t *testing.T) {
 	}
 }
 
-func TestClockSkewIsNarrowedDownAndFollowsTheClock(t *testing.T) {
+func TestClockSkewConvergesAndTracksChanges(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
@@ -376,7 +376,7 @@ func TestClockSkewIsNarrowedDownAndFollowsTheClock(t *testing.T) {
 		converge := func(want time.Duration) {
 			t.Helper()
 			for range 10 {
-				pass(1130 * time.Millisecond)
+				advance(1130 * time.Millisecond)
 				if _, err := s.Load(t.Context(), keyOf(t)); err != nil {
 					t.Fatal(err)
 				}
@@ -391,7 +391,7 @@ func TestClockSkewIsNarrowedDownAndFollowsTheClock(t *testing.T) {
 	})
 }
 
-func TestClockIsNotReadFromACache(t *testing.T) {
+func TestClockSkewIgnoresCachedResponses(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)

@@ -19,9 +19,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// pages fetches every page of a listing. It returns the sorted key IDs, the number of calls, and the number of items
+// listAllPages fetches every page of a listing. It returns the sorted key IDs, the number of calls, and the number of items
 // scanned.
-func pages(t *testing.T, page func(page string) (store.Page, error)) (ids []string, calls, read int) {
+func listAllPages(t *testing.T, page func(page string) (store.Page, error)) (ids []string, calls, read int) {
 	t.Helper()
 	for next := ""; ; {
 		found, err := page(next)
@@ -42,9 +42,9 @@ func pages(t *testing.T, page func(page string) (store.Page, error)) (ids []stri
 	}
 }
 
-// many returns n records in various states, with random values in the fields that scans filter on. Some have large
+// randomRecords returns n records in various states, with random values in the fields that scans filter on. Some have large
 // results.
-func many(rnd *rand.Rand, n int) []store.Record {
+func randomRecords(rnd *rand.Rand, n int) []store.Record {
 	recs := make([]store.Record, n)
 	some := func(at time.Time) time.Time {
 		if rnd.IntN(3) == 0 {
@@ -71,13 +71,13 @@ func TestListingUnknownOutcomesReadsNoOtherRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, q := newHarness(t), store.Query{Attention: true, Unknown: true}
 		var want []string
-		for _, rec := range many(rand.New(rand.NewPCG(1, 1)), 300) {
+		for _, rec := range randomRecords(rand.New(rand.NewPCG(1, 1)), 300) {
 			h.put(t, store.AbsentAt(noon), rec)
 			if q.Matches(rec) {
 				want = append(want, rec.Key.ID)
 			}
 		}
-		got, calls, read := pages(t, func(page string) (store.Page, error) {
+		got, calls, read := listAllPages(t, func(page string) (store.Page, error) {
 			q.Cursor = page
 			return h.store.List(t.Context(), q)
 		})
@@ -90,13 +90,13 @@ func TestListingUnknownOutcomesReadsNoOtherRecord(t *testing.T) {
 
 // The scan's filter expression must agree with Query.Matches to the millisecond, and each matching record must appear
 // in exactly one segment.
-func TestScanFindsWhatFindsSays(t *testing.T) {
+func TestScanFilterAgreesWithQueryMatches(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
 		rnd := rand.New(rand.NewPCG(2, 2))
-		recs := many(rnd, 300)
+		recs := randomRecords(rnd, 300)
 		for _, rec := range recs {
 			h.put(t, store.AbsentAt(noon), rec)
 		}
@@ -115,7 +115,7 @@ func TestScanFindsWhatFindsSays(t *testing.T) {
 				}
 			}
 			for q.Segment = range max(q.TotalSegments, 1) {
-				ids, _, _ := pages(t, func(page string) (store.Page, error) {
+				ids, _, _ := listAllPages(t, func(page string) (store.Page, error) {
 					q.Cursor = page
 					return h.store.List(t.Context(), q)
 				})
@@ -129,7 +129,7 @@ func TestScanFindsWhatFindsSays(t *testing.T) {
 	})
 }
 
-func TestPagesOfOthersAreRejected(t *testing.T) {
+func TestInvalidCursorsAndSegmentsAreRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
@@ -158,7 +158,7 @@ func TestPagesOfOthersAreRejected(t *testing.T) {
 }
 
 // List skips unreadable items. If OnUnreadable is set, it reports them, except for those written by another program.
-func TestBrowseTellsOfWhatItCannotRead(t *testing.T) {
+func TestListReportsUnreadableRecords(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	h.put(t, store.AbsentAt(noon), sample(t, "large"))

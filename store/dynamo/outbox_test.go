@@ -24,15 +24,15 @@ import (
 
 // A record does not expire while it has unsent messages. Once they are sent, it must expire, because the messages may
 // contain customer data.
-func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
+func TestRecordExpiresOnlyAfterMessagesAreSent(t *testing.T) {
 	t.Parallel()
 	reply := store.OutboxMessage{To: "replies", Body: []byte("done")}
-	large := store.Result{Body: []byte(noise(1, 5000))}
+	large := store.Result{Body: []byte(randomBody(1, 5000))}
 	runs := func(t *testing.T, client *dedupe.Client, key store.Key,
 		before func(*dedupe.Operation) error,
 	) store.Record {
 		t.Helper()
-		set := dedupetest.RunHandler(t.Context(), want(t, client, key, `{}`, outcome.Claimed).Operation,
+		set := dedupetest.RunHandler(t.Context(), wantClaim(t, client, key, `{}`, outcome.Claimed).Operation,
 			func(ctx context.Context, op *dedupe.Operation) (store.Result, error) {
 				return large, errors.Join(outbox.Send(ctx, op, reply), before(op))
 			})
@@ -42,19 +42,19 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 		return set.Record
 	}
 	plain := func(*dedupe.Operation) error { return nil }
-	for name, completed := range map[string]func(*testing.T, till, *dedupe.Client, store.Key) store.Record{
-		"by the original attempt": func(t *testing.T, _ till, client *dedupe.Client, key store.Key) store.Record {
+	for name, completed := range map[string]func(*testing.T, txHarness, *dedupe.Client, store.Key) store.Record{
+		"by the original attempt": func(t *testing.T, _ txHarness, client *dedupe.Client, key store.Key) store.Record {
 			return runs(t, client, key, plain)
 		},
-		"by a duplicate": func(t *testing.T, _ till, client *dedupe.Client, key store.Key) store.Record {
+		"by a duplicate": func(t *testing.T, _ txHarness, client *dedupe.Client, key store.Key) store.Record {
 			runs(t, client, key, plain)
-			return want(t, client, key, `{}`, outcome.Skipped).Record
+			return wantClaim(t, client, key, `{}`, outcome.Skipped).Record
 		},
-		"in a transaction": func(t *testing.T, r till, client *dedupe.Client, key store.Key) store.Record {
+		"in a transaction": func(t *testing.T, r txHarness, client *dedupe.Client, key store.Key) store.Record {
 			return runs(t, client, key, func(op *dedupe.Operation) error { return dynamo.Tx(op, r.add("s-1")) })
 		},
-		"by an operator": func(t *testing.T, _ till, client *dedupe.Client, key store.Key) store.Record {
-			run(t, engine.WrapOpaque[dedupe.Operation](want(t, client, key, `{}`, outcome.Claimed).Operation),
+		"by an operator": func(t *testing.T, _ txHarness, client *dedupe.Client, key store.Key) store.Record {
+			run(t, engine.WrapOpaque[dedupe.Operation](wantClaim(t, client, key, `{}`, outcome.Claimed).Operation),
 				store.Result{},
 				dedupe.Unknown(errPlain))
 			result := &store.Result{Body: large.Body, OutboxMessages: []store.OutboxMessage{reply}}
@@ -70,23 +70,23 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				r := newTill(t)
+				r := newTxHarness(t)
 				sender := outbox.SendFunc(func(context.Context, store.OutboxBatch) error { return nil })
 				client, key := newDedupeClient(t, r.store, dedupe.Config{Sender: sender}), keyOf(t)
 				rec := completed(t, r, client, key)
-				if kept, all := r.lasting(t); kept != all {
+				if kept, all := r.countNonExpiring(t); kept != all {
 					t.Errorf("%d of %d items expire before the message is sent, want none", all-kept, all)
 				}
-				pass(time.Hour)
+				advance(time.Hour)
 				if _, err := dedupetest.EngineOf(client).SendOutbox(t.Context(), rec, false); err != nil {
 					t.Fatal(err)
 				}
-				if kept, all := r.lasting(t); kept != 0 || all != 1 {
+				if kept, all := r.countNonExpiring(t); kept != 0 || all != 1 {
 					t.Errorf("%d of %d items never expire, want 0 of 1", kept, all)
 				}
-				pass(6*24*time.Hour + 23*time.Hour) // Advance to shortly before the record expires.
-				if got := replayed(t, client,
-					want(t, client, key, `{}`, outcome.Skipped)); got != string(large.Body) {
+				advance(6*24*time.Hour + 23*time.Hour) // Advance to shortly before the record expires.
+				if got := replayedBody(t, client,
+					wantClaim(t, client, key, `{}`, outcome.Skipped)); got != string(large.Body) {
 					t.Errorf("replayed %d bytes, want the %d that were returned", len(got), len(large.Body))
 				}
 			})
@@ -94,8 +94,8 @@ func TestNothingStaysOnceMessagesAreSent(t *testing.T) {
 	}
 }
 
-// lasting returns the number of items that have no expiry and the total number of items.
-func (h harness) lasting(t *testing.T) (lasting, all int) {
+// countNonExpiring returns the number of items that have no expiry and the total number of items.
+func (h harness) countNonExpiring(t *testing.T) (lasting, all int) {
 	t.Helper()
 	out, err := h.client.Scan(t.Context(), &dynamodb.ScanInput{TableName: &h.table})
 	if err != nil {
@@ -123,7 +123,7 @@ func TestMessagesSurviveAResultThatFillsTheItem(t *testing.T) {
 	client := newDedupeClient(t, h.store, dedupe.Config{MaxResultBytes: 1 << 20, Sender: sender})
 	leftOut := func(size int) bool {
 		key := store.Key{Operation: "refund", ID: fmt.Sprint(size)}
-		dedupetest.RunHandler(t.Context(), want(t, client, key, `{}`, outcome.Claimed).Operation,
+		dedupetest.RunHandler(t.Context(), wantClaim(t, client, key, `{}`, outcome.Claimed).Operation,
 			func(ctx context.Context, op *dedupe.Operation) (store.Result, error) {
 				return store.Result{Body: make([]byte, size)}, outbox.Send(ctx, op, message)
 			})

@@ -16,12 +16,12 @@ import (
 
 // Two releases run side by side during a rolling deploy. Items of schema 1 must therefore always be readable, and their
 // encoding must not change as long as the schema version is 1.
-func TestGoldenItemsOfSchema1(t *testing.T) {
+func TestSchema1ItemsMatchGoldenFiles(t *testing.T) {
 	t.Parallel()
 	for name, rec := range samples() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			got := wire(t, mustEncode(t, rec))
+			got := toWire(t, mustEncode(t, rec))
 			file := filepath.Join("../../tests/compat/v0.1/dynamo", name+".json")
 			want, err := os.ReadFile(file)
 			if err != nil {
@@ -30,7 +30,7 @@ func TestGoldenItemsOfSchema1(t *testing.T) {
 			if string(got) != string(want) {
 				t.Errorf("an item of schema 1 is now written as\n%s\nwant\n%s", got, want)
 			}
-			read, err := dynamo.Decode(rec.Key, unwire(t, want))
+			read, err := dynamo.Decode(rec.Key, fromWire(t, want))
 			if diff := testdiff.Diff(read, rec); err != nil || diff != "" {
 				t.Errorf("decoding the golden item: got error %v, want the original record %s", err, diff)
 			}
@@ -43,7 +43,7 @@ func TestEveryFieldIsInAPinnedItem(t *testing.T) {
 	t.Parallel()
 	var pinned strings.Builder
 	for _, rec := range samples() {
-		pinned.Write(wire(t, mustEncode(t, rec)))
+		pinned.Write(toWire(t, mustEncode(t, rec)))
 	}
 	for path := range fieldtest.RecordPerField(t) {
 		name := path[strings.LastIndex(path, ".")+1:]
@@ -55,17 +55,17 @@ func TestEveryFieldIsInAPinnedItem(t *testing.T) {
 
 // The Terraform module also writes the active region item. A release that failed to find it would allow a standby
 // region to make payments.
-func TestActiveRegionOfVersion01IsFound(t *testing.T) {
-	onGlobe(t, func(g *globe) {
+func TestActiveRegionItemFromV01IsReadable(t *testing.T) {
+	withGlobalTable(t, func(g *globalTable) {
 		pinned, err := os.ReadFile("../../tests/compat/v0.1/dynamo-region.json")
 		if err != nil {
 			g.Fatal(err)
 		}
-		put := &dynamodb.PutItemInput{TableName: new("claimonce"), Item: unwire(g.T, pinned)}
+		put := &dynamodb.PutItemInput{TableName: new("claimonce"), Item: fromWire(g.T, pinned)}
 		if _, err := g.client(east).PutItem(g.Context(), put); err != nil {
 			g.Fatal(err)
 		}
-		if got, err := g.process(west).ActiveRegion(g.Context()); got != east || err != nil {
+		if got, err := g.storeIn(west).ActiveRegion(g.Context()); got != east || err != nil {
 			g.Errorf("got the region %q and the error %v, want %s", got, err, east)
 		}
 	})

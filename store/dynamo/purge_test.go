@@ -13,15 +13,15 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// over is the expiry time of the records in these tests, truncated to seconds to match the stored value.
-var over = noon.Truncate(time.Second)
+// expiry is the expiry time of the records in these tests, truncated to seconds to match the stored value.
+var expiry = noon.Truncate(time.Second)
 
 // A query with Full set returns the matching records with all of their fields.
-func TestBrowseGivesWholeRecords(t *testing.T) {
+func TestFullQueryReturnsCompleteRecords(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
-		recs := many(rand.New(rand.NewPCG(3, 3)), 200)
+		recs := randomRecords(rand.New(rand.NewPCG(3, 3)), 200)
 		for _, rec := range recs {
 			h.put(t, store.AbsentAt(noon), rec)
 		}
@@ -41,7 +41,7 @@ func TestBrowseGivesWholeRecords(t *testing.T) {
 					want = append(want, rec.Key.ID)
 				}
 			}
-			got, _, _ := pages(t, func(page string) (store.Page, error) {
+			got, _, _ := listAllPages(t, func(page string) (store.Page, error) {
 				q.Cursor = page
 				q.Full = true
 				found, err := h.store.List(t.Context(), q)
@@ -78,30 +78,30 @@ func (h harness) purge(t *testing.T, by time.Time, limit int) (deleted int) {
 	}
 }
 
-func TestPurgeDeletesWhatHasExpired(t *testing.T) {
+func TestPurgeDeletesOnlyExpiredRecords(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
 		var old int
-		for i, rec := range many(rand.New(rand.NewPCG(4, 4)), 100) {
-			rec.ExpiresAt = []time.Time{{}, over, over.Add(time.Second)}[i%3]
-			h.put(t, store.AbsentAt(over.Add(-time.Hour)), rec)
+		for i, rec := range randomRecords(rand.New(rand.NewPCG(4, 4)), 100) {
+			rec.ExpiresAt = []time.Time{{}, expiry, expiry.Add(time.Second)}[i%3]
+			h.put(t, store.AbsentAt(expiry.Add(-time.Hour)), rec)
 			if i%3 == 1 {
 				old++
 			}
 		}
-		looked, err := h.store.Purge(t.Context(), store.PurgeRequest{ExpiredBy: over, DryRun: true})
+		looked, err := h.store.Purge(t.Context(), store.PurgeRequest{ExpiredBy: expiry, DryRun: true})
 		if err != nil || looked.Deleted != old {
 			t.Errorf("dry run: got %+v, %v, want %d", looked, err, old)
 		}
 		items := len(h.server.Items(h.table))
-		if got := h.purge(t, over.Add(-time.Second), 7); got != 0 {
+		if got := h.purge(t, expiry.Add(-time.Second), 7); got != 0 {
 			t.Errorf("deleted %d records before they expired", got)
 		}
-		if got := h.purge(t, over, 7); got != old || len(h.server.Items(h.table)) != items-got {
+		if got := h.purge(t, expiry, 7); got != old || len(h.server.Items(h.table)) != items-got {
 			t.Errorf("deleted %d items, want %d", got, old)
 		}
-		left, _, _ := pages(t, func(page string) (store.Page, error) {
+		left, _, _ := listAllPages(t, func(page string) (store.Page, error) {
 			return h.store.List(t.Context(), store.Query{Full: true, Cursor: page})
 		})
 		if len(left) != 100-old {
@@ -111,17 +111,17 @@ func TestPurgeDeletesWhatHasExpired(t *testing.T) {
 }
 
 // The delete is conditional because the key can be claimed again between the scan and the delete.
-func TestPurgeKeepsWhatIsClaimedMeanwhile(t *testing.T) {
+func TestPurgeKeepsConcurrentlyClaimedRecord(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
 		rec := samples()["completed"]
-		rec.ExpiresAt = over
-		h.put(t, store.AbsentAt(over), rec)
+		rec.ExpiresAt = expiry
+		h.put(t, store.AbsentAt(expiry), rec)
 		next := samples()["claimed"]
 		next.Key, next.ExpiresAt = rec.Key, time.Time{}
-		done, err := h.store.Purge(t.Context(), store.PurgeRequest{ExpiredBy: over, Wait: func(context.Context) error {
-			h.put(t, store.AbsentAt(over), next)
+		done, err := h.store.Purge(t.Context(), store.PurgeRequest{ExpiredBy: expiry, Wait: func(context.Context) error {
+			h.put(t, store.AbsentAt(expiry), next)
 			return nil
 		}})
 		if err != nil || done.Deleted != 0 {
@@ -134,27 +134,27 @@ func TestPurgeKeepsWhatIsClaimedMeanwhile(t *testing.T) {
 }
 
 // If Purge fails partway through a page, it returns the error, and a later call deletes the remaining records.
-func TestPurgeGoesOnWhereItFailed(t *testing.T) {
+func TestPurgeCanBeRetriedAfterFailure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
 		rec := samples()["completed"]
-		rec.ExpiresAt = over
-		h.put(t, store.AbsentAt(over), rec)
+		rec.ExpiresAt = expiry
+		h.put(t, store.AbsentAt(expiry), rec)
 		remove := h.server.Inject(awstest.FailBefore("DeleteItem", 400, "AccessDeniedException"))
-		if done, err := h.store.Purge(t.Context(), store.PurgeRequest{ExpiredBy: over}); err == nil ||
+		if done, err := h.store.Purge(t.Context(), store.PurgeRequest{ExpiredBy: expiry}); err == nil ||
 			done.Deleted != 0 {
 			t.Errorf("got %+v, %v, want an error", done, err)
 		}
 		remove()
 		stop := errors.New("stop")
 		_, err := h.store.Purge(t.Context(), store.PurgeRequest{
-			ExpiredBy: over, Wait: func(context.Context) error { return stop },
+			ExpiredBy: expiry, Wait: func(context.Context) error { return stop },
 		})
 		if !errors.Is(err, stop) {
 			t.Errorf("got %v, want the error returned by Wait", err)
 		}
-		if got := h.purge(t, over, 0); got != 1 {
+		if got := h.purge(t, expiry, 0); got != 1 {
 			t.Errorf("the retry deleted %d records, want 1", got)
 		}
 		if _, err := h.store.Purge(t.Context(), store.PurgeRequest{}); err == nil {
@@ -164,13 +164,13 @@ func TestPurgeGoesOnWhereItFailed(t *testing.T) {
 }
 
 // Remove deletes an archived record, including its result, only if it has expired and is unchanged since it was copied.
-func TestRemoveDeletesWhatWasCopied(t *testing.T) {
+func TestRemoveDeletesOnlyUnchangedExpiredRecord(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
 		rec := samples()["large"]
-		rec.ExpiresAt = over
-		h.put(t, store.AbsentAt(over), rec)
+		rec.ExpiresAt = expiry
+		h.put(t, store.AbsentAt(expiry), rec)
 		copied := h.load(t, rec.Key)
 		other := copied.Clone()
 		other.Revision = "another"
@@ -178,7 +178,7 @@ func TestRemoveDeletesWhatWasCopied(t *testing.T) {
 			rec  store.Record
 			by   time.Time
 			want bool
-		}{{copied, over.Add(-time.Second), false}, {other, over, false}, {copied, over, true}, {copied, over, false}} {
+		}{{copied, expiry.Add(-time.Second), false}, {other, expiry, false}, {copied, expiry, true}, {copied, expiry, false}} {
 			if done, err := h.store.Remove(t.Context(), c.rec, c.by); err != nil || done != c.want {
 				t.Errorf("revision %s, expired by %s: got %v, %v, want %v", c.rec.Revision, c.by, done, err, c.want)
 			}
@@ -190,13 +190,13 @@ func TestRemoveDeletesWhatWasCopied(t *testing.T) {
 }
 
 // Strip removes an archived result only if the record never expires and is unchanged since it was copied.
-func TestStripLeavesTheRecord(t *testing.T) {
+func TestStripRemovesResultButKeepsRecord(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
 		expires, rec := samples()["large"], samples()["large"]
 		rec.ExpiresAt, rec.Downstream.VoidGeneration, rec.Outbox.SentAt = time.Time{}, 2, noon
-		h.put(t, store.AbsentAt(over), rec)
+		h.put(t, store.AbsentAt(expiry), rec)
 		copied := h.load(t, rec.Key)
 		other := copied.Clone()
 		other.Revision = "another"

@@ -71,7 +71,7 @@ func (d table) make(t *testing.T, client *dynamodb.Client, name string) {
 
 const goodIndex = "attention_shard S attention_at N"
 
-func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
+func TestCheckReportsAllTableProblemsAtOnce(t *testing.T) {
 	t.Parallel()
 	good := table{key: "id", index: goodIndex, projection: types.ProjectionTypeKeysOnly, ttl: "expires_at"}
 	for name, c := range map[string]struct {
@@ -190,7 +190,7 @@ func TestMissingTTLIsAWarning(t *testing.T) {
 	}
 }
 
-func TestSetupEndsWithItsContext(t *testing.T) {
+func TestSetupReturnsWhenContextIsDone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		server := awstest.New()
@@ -213,7 +213,7 @@ func TestBadSettingsAreRejectedTogether(t *testing.T) {
 	}
 }
 
-func TestMissingTableMidRunIsSaidAndOver(t *testing.T) {
+func TestTableErrorsAtRuntimeAreReportedAndRecoverable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
@@ -253,7 +253,7 @@ func TestMissingTableMidRunIsSaidAndOver(t *testing.T) {
 
 // A worker's role must be able to read and write items, but a missing DescribeTable permission must not prevent
 // startup.
-func TestCheckNeedsNoPermissionToDescribe(t *testing.T) {
+func TestCheckSucceedsWithoutDescribePermission(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
@@ -265,7 +265,7 @@ func TestCheckNeedsNoPermissionToDescribe(t *testing.T) {
 }
 
 // Credentials without any permissions are reported at startup rather than when the first message arrives.
-func TestCheckFailsFastOnCredentialsThatMayDoNothing(t *testing.T) {
+func TestCheckFailsFastWhenAllAccessIsDenied(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
@@ -278,7 +278,7 @@ func TestCheckFailsFastOnCredentialsThatMayDoNothing(t *testing.T) {
 
 // DynamoDB returns the same error for a missing index as for a newly created one, but only a missing index requires an
 // operator to act.
-func TestListOfAMissingIndexIsASetupError(t *testing.T) {
+func TestListReturnsErrNoIndexIfIndexIsMissing(t *testing.T) {
 	t.Parallel()
 	client := clientOf(awstest.New())
 	table{key: "id"}.make(t, client, "records")
@@ -292,7 +292,7 @@ func TestListOfAMissingIndexIsASetupError(t *testing.T) {
 }
 
 // Error messages include table and role names, which may happen to contain the word "backfilling".
-func TestMissingTableIsNotTakenForANewIndex(t *testing.T) {
+func TestMissingTableIsNotMistakenForBackfillingIndex(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()
 	server.Inject(awstest.FailBefore("Query", http.StatusBadRequest, "ResourceNotFoundException").

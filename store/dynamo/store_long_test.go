@@ -22,28 +22,28 @@ import (
 
 // This test runs the full conformance suite against a server that omits the item from failed condition errors, which
 // forces the store to fall back to a read.
-func TestStoreKeepsTheContractWhereRejectionsBringNoItem(t *testing.T) {
+func TestStoreConformanceWhenConflictsOmitItem(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	storetest.Run(t, storetest.Harness{
-		Open:               func() (store.Store, error) { return h.silent(t), nil },
+		Open:               func() (store.Store, error) { return h.withoutConflictItems(t), nil },
 		ReadsAfterConflict: true,
 	})
 }
 
-func TestReadFirstKeepsTheContract(t *testing.T) {
+func TestStoreConformanceWithReadFirst(t *testing.T) {
 	t.Parallel()
-	wantContractKept(t, dynamo.Config{ReadFirst: true})
+	runConformance(t, dynamo.Config{ReadFirst: true})
 }
 
 // Concurrent writers on two stores lose responses, time out and retry. Every record that is stored or returned with a
 // conflict must match what was submitted under its revision.
-func TestRandomWritersStoreWhatTheyAskFor(t *testing.T) {
+func TestConcurrentWritesAreStoredIntactDespiteFaults(t *testing.T) {
 	t.Parallel()
 	for seed := range basetest.Seeds(t, 3) {
 		synctest.Test(t, func(t *testing.T) {
 			h := newHarness(t)
-			w := &authors{random: rand.New(rand.NewPCG(seed, 3)), asked: map[string]store.Record{}}
+			w := &writeTracker{random: rand.New(rand.NewPCG(seed, 3)), asked: map[string]store.Record{}}
 			var heal []func()
 			for _, f := range []awstest.Fault{
 				awstest.DropResponse(""), awstest.DropRequest(""), awstest.FailAfter("", 500, "InternalServerError"),
@@ -72,26 +72,26 @@ func TestRandomWritersStoreWhatTheyAskFor(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				w.wantAsked(t, stored)
+				w.wantSubmitted(t, stored)
 			}
 		})
 	}
 }
 
-// authors tracks the record that was submitted under each revision.
-type authors struct {
+// writeTracker tracks the record that was submitted under each revision.
+type writeTracker struct {
 	mu     sync.Mutex
 	random *rand.Rand
 	asked  map[string]store.Record
 }
 
-func (a *authors) roll(sides int) int {
+func (a *writeTracker) roll(sides int) int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.random.IntN(sides)
 }
 
-func (a *authors) ask(next store.Record) store.Record {
+func (a *writeTracker) submit(next store.Record) store.Record {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	next.Revision = fmt.Sprint("r", len(a.asked))
@@ -99,7 +99,7 @@ func (a *authors) ask(next store.Record) store.Record {
 	return next
 }
 
-func (a *authors) wantAsked(t *testing.T, stored store.Record) {
+func (a *writeTracker) wantSubmitted(t *testing.T, stored store.Record) {
 	t.Helper()
 	a.mu.Lock()
 	asked := a.asked[stored.Revision]
@@ -111,7 +111,7 @@ func (a *authors) wantAsked(t *testing.T, stored store.Record) {
 }
 
 // write repeatedly updates one record, each time using the last revision that it saw as the precondition.
-func (a *authors) write(t *testing.T, s *dynamo.Store, key store.Key) {
+func (a *writeTracker) write(t *testing.T, s *dynamo.Store, key store.Key) {
 	t.Helper()
 	kinds := []string{"full", "claimed", "windowed", "completed", "failed", "retryable", "sending"}
 	expect := store.AbsentAt(noon)
@@ -121,7 +121,7 @@ func (a *authors) write(t *testing.T, s *dynamo.Store, key store.Key) {
 		if a.roll(4) > 0 {
 			next.State = store.StateInProgress
 		}
-		next = a.ask(next)
+		next = a.submit(next)
 		for patience := time.Duration(1+a.roll(20)) * time.Millisecond; patience < time.Hour; patience *= 100 {
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			current, err := s.CompareAndSwap(ctx, key, expect, next)
@@ -132,7 +132,7 @@ func (a *authors) write(t *testing.T, s *dynamo.Store, key store.Key) {
 				continue
 			}
 			if current.Revision != "" {
-				a.wantAsked(t, current)
+				a.wantSubmitted(t, current)
 				expect = store.AtRevision(current.Revision)
 			}
 			break

@@ -43,10 +43,10 @@ func TestStoreOnDynamoDB(t *testing.T) {
 
 // This test runs the DynamoDB-specific checks against a server that omits the item from failed condition errors, which
 // forces the store to fall back to a read.
-func TestStoreWhereRejectionsBringNoItem(t *testing.T) {
+func TestStoreWorksWhenConflictsOmitItem(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
-	h.store = h.silent(t)
+	h.store = h.withoutConflictItems(t)
 	for name, check := range checks() {
 		t.Run(name, func(t *testing.T) { check(t, h.env) })
 	}
@@ -54,10 +54,10 @@ func TestStoreWhereRejectionsBringNoItem(t *testing.T) {
 
 // The user's HTTP client must be able to read a request body to EOF even after closing it; see package awsclient. The
 // store must also respect the retry limit of the user's client.
-func TestUsersClientIsWrappedAndObeyed(t *testing.T) {
+func TestCustomClientIsWrappedAndKeepsItsRetryLimit(t *testing.T) {
 	t.Parallel()
 	calls, server := 0, awstest.New()
-	client := dynamodb.New(clientWith(way(func(r *http.Request) (*http.Response, error) {
+	client := dynamodb.New(clientWith(httpFunc(func(r *http.Request) (*http.Response, error) {
 		calls++
 		resp, err := server.Client().Do(r)
 		_ = r.Body.Close()
@@ -101,14 +101,14 @@ func TestTableUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the 
 	if got := server.CallCount(""); got != 0 || s.String() != "DynamoDB table records" {
 		t.Errorf("%v made %d requests, want none before it is used", s, got)
 	}
-	want(t, newDedupeClient(t, s, dedupe.Config{}), keyOf(t), `{}`, outcome.Claimed)
-	want(t, newDedupeClient(t, s, dedupe.Config{}), keyOf(t), `{}`, outcome.InProgress)
+	wantClaim(t, newDedupeClient(t, s, dedupe.Config{}), keyOf(t), `{}`, outcome.Claimed)
+	wantClaim(t, newDedupeClient(t, s, dedupe.Config{}), keyOf(t), `{}`, outcome.InProgress)
 	if _, ok := s.Describe().ClockSkew(); !ok {
 		t.Error("clock skew was not measured")
 	}
 }
 
-func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets the environment
+func TestCheckFailsFastWithActionableErrors(t *testing.T) { //nolint:tparallel // sets the environment
 	server := awstest.New()
 	table{key: "co_key"}.make(t, clientOf(server), "wrong")
 	denied := awstest.New()
@@ -164,7 +164,7 @@ func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets
 }
 
 // A shutdown during startup must not be reported as a misconfiguration.
-func TestTableThatIsCanceledDoesNotBlameTheCredentials(t *testing.T) {
+func TestCanceledCheckIsNotReportedAsCredentialsError(t *testing.T) {
 	basetest.SetIsolatedAWSEnv(t, local("http://127.0.0.1:1"))
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -182,13 +182,13 @@ func (e env) opener(t *testing.T, cfg dynamo.Config) func() (store.Store, error)
 }
 
 // The server's eventually consistent reads lag far enough behind writes that the test fails if the store relies on one.
-func TestStoreKeepsTheContract(t *testing.T) {
+func TestStoreConformance(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
-	wantContractKept(t, dynamo.Config{})
+	runConformance(t, dynamo.Config{})
 }
 
-func wantContractKept(t *testing.T, cfg dynamo.Config) {
+func runConformance(t *testing.T, cfg dynamo.Config) {
 	t.Helper()
 	server := awstest.New()
 	server.SetReadLag(300 * time.Millisecond)
@@ -200,7 +200,7 @@ var errPlain = errors.New("provider unreachable")
 
 // Abandoning a claim costs one extra request if the claim was written. Otherwise it costs two, because the first only
 // reveals what is stored.
-func TestRequestsOfAClaimGivenUp(t *testing.T) {
+func TestAbandonedClaimCostsAtMostTwoExtraRequests(t *testing.T) {
 	t.Parallel()
 	failing := func(f awstest.Fault) func(*testing.T, harness, int) {
 		return func(t *testing.T, h harness, more int) {
@@ -208,12 +208,12 @@ func TestRequestsOfAClaimGivenUp(t *testing.T) {
 			const tries = 3 * 3 // three client attempts, each with three SDK attempts
 			client := newDedupeClient(t, h.store, dedupe.Config{})
 			other := store.Key{Operation: "refund", ID: "other"}
-			want(t, client, other, `{}`, outcome.Claimed)
+			wantClaim(t, client, other, `{}`, outcome.Claimed)
 			// This conflict teaches the store that the server includes the item in failed condition errors.
-			want(t, client, other, `{}`, outcome.InProgress)
+			wantClaim(t, client, other, `{}`, outcome.InProgress)
 			f.Times = tries
 			h.server.Inject(f)
-			h.requests(t, "abandoned claim", tries+more, func() {
+			h.wantRequests(t, "abandoned claim", tries+more, func() {
 				if _, err := dedupetest.EngineOf(client).Claim(t.Context(),
 					request(t, client, keyOf(t), `{}`)); err == nil {
 					t.Error("the claim succeeded, want an error")
@@ -222,7 +222,7 @@ func TestRequestsOfAClaimGivenUp(t *testing.T) {
 			if got := h.load(t, keyOf(t)); got.State != store.StateRetryable || got.Retry.Attempt != 0 {
 				t.Errorf("got state %v with %d attempts, want retryable with 0", got.State, got.Retry.Attempt)
 			}
-			want(t, client, keyOf(t), `{}`, outcome.Claimed)
+			wantClaim(t, client, keyOf(t), `{}`, outcome.Claimed)
 		}
 	}
 	for name, c := range map[string]struct {

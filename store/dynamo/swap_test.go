@@ -32,7 +32,7 @@ import (
 
 // When a response is lost, the SDK's retry conflicts with the first attempt. The store reports the conflict along with
 // the stored record, so the caller can recognize its own revision.
-func TestTheStoreShowsTheCallerItsOwnRevision(t *testing.T) {
+func TestRetryAfterLostResponseConflictsWithOwnRevision(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
@@ -52,8 +52,8 @@ func TestStoredExpiryIsTheWindowInSeconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
 		client, key := newDedupeClient(t, h.store, dedupe.Config{Window: 24 * time.Hour}), keyOf(t)
-		pass(300 * time.Millisecond)
-		run(t, engine.WrapOpaque[dedupe.Operation](want(t, client, key, `{}`, outcome.Claimed).Operation),
+		advance(300 * time.Millisecond)
+		run(t, engine.WrapOpaque[dedupe.Operation](wantClaim(t, client, key, `{}`, outcome.Claimed).Operation),
 			store.Result{}, nil)
 		at := h.load(t, key).ExpiresAt
 		least, most := time.Now().Add(24*time.Hour),
@@ -80,14 +80,14 @@ func TestStaleReadsNeverHideTheWinner(t *testing.T) {
 				h.server.SetReadLag(500 * time.Millisecond)
 				records := store.Store(h.store)
 				if !brings {
-					records = h.silent(t)
+					records = h.withoutConflictItems(t)
 				}
 				client, key := newDedupeClient(t, records, dedupe.Config{}), keyOf(t)
-				op := want(t, client, key, `{}`, outcome.Claimed).Operation
-				pass(10 * time.Millisecond)
-				want(t, client, key, `{}`, outcome.InProgress)
+				op := wantClaim(t, client, key, `{}`, outcome.Claimed).Operation
+				advance(10 * time.Millisecond)
+				wantClaim(t, client, key, `{}`, outcome.InProgress)
 				run(t, engine.WrapOpaque[dedupe.Operation](op), store.Result{Body: make([]byte, 3000)}, nil)
-				want(t, client, key, `{}`, outcome.Skipped)
+				wantClaim(t, client, key, `{}`, outcome.Skipped)
 				rec, err := engine.FromClient(client).Load(t.Context(), key)
 				if err != nil || rec.State != store.StateCompleted {
 					t.Errorf("Load returned %v, %v, want completed", rec.State, err)
@@ -97,7 +97,7 @@ func TestStaleReadsNeverHideTheWinner(t *testing.T) {
 	}
 }
 
-func TestThrottledOperationsAreAllDoneOnce(t *testing.T) {
+func TestThrottledOperationsRunExactlyOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
@@ -130,7 +130,7 @@ func TestThrottledOperationsAreAllDoneOnce(t *testing.T) {
 				a, err := dedupetest.EngineOf(client).Claim(t.Context(), request(t, client, key, `{}`))
 				if err != nil {
 					rejected++
-					pass(time.Second)
+					advance(time.Second)
 					continue
 				}
 				if a.Outcome != outcome.Claimed || a.Record.Retry.Attempt != 1 {
@@ -157,14 +157,14 @@ func TestThrottledOperationsAreAllDoneOnce(t *testing.T) {
 }
 
 // Both attempts run in the same process, so only the owner token distinguishes the stalled attempt from its successor.
-func TestStalledAttemptIsRejectedByItsSuccessor(t *testing.T) {
+func TestStalledAttemptCannotWriteAfterTakeover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
 		client, key := dedupetest.NewClient(t, h.store, dedupetest.RecoveryWithoutLookups(), dedupe.Config{}), keyOf(t)
-		first := want(t, client, key, `{}`, outcome.Claimed).Operation
-		pass(2 * time.Minute)
-		second := want(t, client, key, `{}`, outcome.Claimed).Operation
+		first := wantClaim(t, client, key, `{}`, outcome.Claimed).Operation
+		advance(2 * time.Minute)
+		second := wantClaim(t, client, key, `{}`, outcome.Claimed).Operation
 		before := h.load(t, key)
 		if _, err := first.Step(t.Context(), "charge", charge); !errors.Is(err, dedupe.ErrLeaseLost) {
 			t.Errorf("stalled attempt's step: got %v, want ErrLeaseLost", err)
@@ -188,7 +188,7 @@ func TestStalledAttemptIsRejectedByItsSuccessor(t *testing.T) {
 	})
 }
 
-func TestCallsAreRepeatedAFewTimesOnly(t *testing.T) {
+func TestSDKRetriesAreLimited(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		limit, tries int // the SDK client's attempt limit, and the expected number of attempts
@@ -199,10 +199,10 @@ func TestCallsAreRepeatedAFewTimesOnly(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				h := newHarness(t)
-				s := startedStore(t, trying(h.client, c.limit), h.table, dynamo.Config{})
+				s := startedStore(t, withMaxAttempts(h.client, c.limit), h.table, dynamo.Config{})
 				var err error
 				h.server.Inject(awstest.FailBefore("GetItem", 500, "InternalServerError"))
-				h.requests(t, "Load", c.tries, func() { _, err = s.Load(t.Context(), keyOf(t)) })
+				h.wantRequests(t, "Load", c.tries, func() { _, err = s.Load(t.Context(), keyOf(t)) })
 				if err == nil {
 					t.Error("Load succeeded, want an error")
 				}
@@ -211,7 +211,7 @@ func TestCallsAreRepeatedAFewTimesOnly(t *testing.T) {
 	}
 }
 
-func TestServerThatNeverRespondsIsGivenUp(t *testing.T) {
+func TestCallToUnresponsiveServerTimesOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
@@ -235,7 +235,7 @@ func TestServerThatNeverRespondsIsGivenUp(t *testing.T) {
 
 // A slow credentials provider may return an arbitrary error when it is canceled. The store must still return the
 // context's error.
-func TestErrorOfAnEndedContextIsTheContexts(t *testing.T) {
+func TestExpiredContextReturnsContextError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
@@ -258,13 +258,13 @@ func TestErrorOfAnEndedContextIsTheContexts(t *testing.T) {
 }
 
 // If DynamoDB rejects the size of an item that passed the check in item.go, the store must still return ErrTooLarge.
-func TestServersRejectionOfASizeIsTooLarge(t *testing.T) {
+func TestServerSizeErrorMapsToErrTooLarge(t *testing.T) {
 	t.Parallel()
 	for message, tooLarge := range map[string]bool{
 		"Item size has exceeded the maximum allowed size":                                                       true,
 		"One or more parameter values were invalid: Size of hashkey has exceeded the maximum size limit of2048": false,
 	} {
-		client := clientWith(way(func(*http.Request) (*http.Response, error) {
+		client := clientWith(httpFunc(func(*http.Request) (*http.Response, error) {
 			return &http.Response{
 				StatusCode: http.StatusBadRequest, Header: http.Header{},
 				Body: io.NopCloser(strings.NewReader(
@@ -282,8 +282,8 @@ func TestServersRejectionOfASizeIsTooLarge(t *testing.T) {
 	}
 }
 
-// writes stores next and checks that the resulting item has exactly the attributes of next.
-func (h harness) writes(t *testing.T, expect store.Precondition, next store.Record) {
+// putAndVerify stores next and checks that the resulting item has exactly the attributes of next.
+func (h harness) putAndVerify(t *testing.T, expect store.Precondition, next store.Record) {
 	t.Helper()
 	h.put(t, expect, next)
 	if diff := testdiff.Diff(h.item(t, next.Key.StoreID()), mustEncode(t, next)); diff != "" {
@@ -292,7 +292,7 @@ func (h harness) writes(t *testing.T, expect store.Precondition, next store.Reco
 }
 
 // A write replaces the whole item, so no attributes remain from earlier versions of the record.
-func TestAWriteLeavesNothingOfAnOlderRecord(t *testing.T) {
+func TestWriteReplacesTheWholeItem(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	all := samples()
@@ -305,7 +305,7 @@ func TestAWriteLeavesNothingOfAnOlderRecord(t *testing.T) {
 		if random.IntN(4) > 0 {
 			next.State = store.StateInProgress
 		}
-		if h.writes(t, expect, next); t.Failed() {
+		if h.putAndVerify(t, expect, next); t.Failed() {
 			t.Fatalf("at step %d, %s", i, name)
 		}
 		expect = store.AtRevision(next.Revision)
@@ -319,8 +319,8 @@ func TestRecordsMayShareARevision(t *testing.T) {
 	one, other := sample(t, "claimed"), sample(t, "claimed")
 	one.Key.ID, other.Key.ID = "one", "other"
 	one.Revision, other.Revision, other.Retry.Attempt = "1", "1", 7
-	h.writes(t, store.AbsentAt(noon), other)
-	h.writes(t, store.AbsentAt(noon), one)
+	h.putAndVerify(t, store.AbsentAt(noon), other)
+	h.putAndVerify(t, store.AbsentAt(noon), one)
 	other.Revision, other.Retry.Attempt = "2", one.Retry.Attempt
-	h.writes(t, store.AtRevision("1"), other)
+	h.putAndVerify(t, store.AtRevision("1"), other)
 }

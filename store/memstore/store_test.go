@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
-func TestStoreKeepsTheContract(t *testing.T) {
+func TestStoreConformance(t *testing.T) {
 	t.Parallel()
 	s := memstore.New()
 	storetest.Run(t, storetest.Harness{Open: func() (store.Store, error) { return s, nil }})
@@ -28,8 +28,8 @@ func record(id string) store.Record {
 	}
 }
 
-// filled returns a store with a record for each id, inserted in the given order.
-func filled(t *testing.T, ids ...string) *memstore.Store {
+// storeWith returns a store with a record for each id, inserted in the given order.
+func storeWith(t *testing.T, ids ...string) *memstore.Store {
 	t.Helper()
 	s := memstore.New()
 	for _, id := range ids {
@@ -41,9 +41,9 @@ func filled(t *testing.T, ids ...string) *memstore.Store {
 	return s
 }
 
-func TestAllGivesEveryRecordInOrder(t *testing.T) {
+func TestAllReturnsEveryRecordInOrder(t *testing.T) {
 	t.Parallel()
-	s := filled(t, "k-2", "k-1", "k-3")
+	s := storeWith(t, "k-2", "k-1", "k-3")
 	all := s.All()
 	s.Delete(record("k-3").Key) // All returned a snapshot, so this must not affect it.
 	want := []store.Record{record("k-1"), record("k-2"), record("k-3")}
@@ -52,9 +52,9 @@ func TestAllGivesEveryRecordInOrder(t *testing.T) {
 	}
 }
 
-func TestAllGivesCopies(t *testing.T) {
+func TestAllReturnsCopies(t *testing.T) {
 	t.Parallel()
-	s := filled(t, "k-1")
+	s := storeWith(t, "k-1")
 	for rec := range s.All() {
 		rec.Steps[0].State = store.StepCompleted
 		rec.Result.Body[0] = 'X'
@@ -65,9 +65,9 @@ func TestAllGivesCopies(t *testing.T) {
 	}
 }
 
-func TestDeleteForgetsOneRecord(t *testing.T) {
+func TestDeleteRemovesOnlyTheGivenRecord(t *testing.T) {
 	t.Parallel()
-	s := filled(t, "k-1", "k-2")
+	s := storeWith(t, "k-1", "k-2")
 	s.Delete(record("k-1").Key)
 	s.Delete(record("k-3").Key)
 	if got, err := s.Load(t.Context(), record("k-1").Key); err != nil || got.State != store.StateAbsent {
@@ -78,7 +78,7 @@ func TestDeleteForgetsOneRecord(t *testing.T) {
 	}
 }
 
-func TestListingsFollowAddsAndDeletes(t *testing.T) {
+func TestListingsReflectInsertsAndDeletes(t *testing.T) {
 	t.Parallel()
 	s := memstore.New()
 	listed := func() int { return len(slices.Collect(s.All())) }
@@ -100,13 +100,13 @@ func TestListingsFollowAddsAndDeletes(t *testing.T) {
 // Sorting a record allocates its id, so the allocations show how many records were sorted.
 //
 //nolint:paralleltest // AllocsPerRun counts allocations across the whole process.
-func TestListingSortsOnlyWhatItWants(t *testing.T) {
+func TestListSortsOnlyMatchingRecords(t *testing.T) {
 	const records = 1000
 	var ids []string
 	for i := range records {
 		ids = append(ids, strconv.Itoa(i))
 	}
-	s := filled(t, ids...)
+	s := storeWith(t, ids...)
 	for name, q := range map[string]store.Query{
 		"attention": {Attention: true}, "relay": {AwaitingRelay: true}, "one segment": {TotalSegments: 64},
 	} {

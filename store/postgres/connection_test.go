@@ -26,7 +26,7 @@ import (
 )
 
 // onEachConnection runs a statement on the pool's open connections. New connections are not affected.
-func (b bank) onEachConnection(t *testing.T, statement string) {
+func (b fixture) onEachConnection(t *testing.T, statement string) {
 	t.Helper()
 	for _, conn := range b.pool.AcquireAllIdle(t.Context()) {
 		_, err := conn.Exec(t.Context(), statement)
@@ -39,13 +39,13 @@ func TestReadOnlyConnectionsAreDropped(t *testing.T) {
 	t.Parallel()
 	const demote = `SET default_transaction_read_only = on`
 	onBothDrivers(t, func(t *testing.T, book booker) {
-		b := newBank(t)
+		b := newFixture(t)
 		b.onEachConnection(t, demote)
-		_, err := b.do(t, numbered(1), book(b, succeed))
+		_, err := b.do(t, nthKey(1), book(b, succeed))
 		wantErr(t, err, nil)
 
 		var failure error
-		_, _ = b.do(t, numbered(2), func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+		_, _ = b.do(t, nthKey(2), func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 			b.onEachConnection(t, demote)
 			_, failure = book(b, succeed)(ctx, op)
 			return book(b, succeed)(ctx, op)
@@ -57,18 +57,18 @@ func TestReadOnlyConnectionsAreDropped(t *testing.T) {
 	})
 }
 
-func TestStoreKeepsItsTableUnderAnotherSearchPath(t *testing.T) {
+func TestStoreUsesSameTableWhenSearchPathChanges(t *testing.T) {
 	t.Parallel()
-	b, customer, sent := newBank(t), newBank(t), 0
+	b, customer, sent := newFixture(t), newFixture(t), 0
 	elsewhere := "SET search_path = " + pgtest.QueryValue[string](t, customer.pool, `SHOW search_path`)
 	client, err := dedupe.NewClient(b.store, dedupe.Config{
 		Sender: outbox.SendFunc(func(context.Context, store.OutboxBatch) error { sent++; return nil }),
 	})
 	wantErr(t, err, nil)
 	wantErr(t, pgx.BeginFunc(t.Context(), customer.pool, func(tx pgx.Tx) error {
-		return postgres.SendTx(t.Context(), client, tx, numbered(1), store.OutboxMessage{To: "entries", Key: "e-1"})
+		return postgres.SendTx(t.Context(), client, tx, nthKey(1), store.OutboxMessage{To: "entries", Key: "e-1"})
 	}), nil)
-	if err := outbox.Flush(t.Context(), client, numbered(1)); err != nil || sent != 1 {
+	if err := outbox.Flush(t.Context(), client, nthKey(1)); err != nil || sent != 1 {
 		t.Errorf("got %d messages and error %v, want 1 message", sent, err)
 	}
 
@@ -87,9 +87,9 @@ func TestStoreKeepsItsTableUnderAnotherSearchPath(t *testing.T) {
 	}
 }
 
-func TestSendTxRejectsAnotherDatabase(t *testing.T) {
+func TestSendTxRejectsTransactionOnDifferentDatabase(t *testing.T) {
 	t.Parallel()
-	b := newBank(t)
+	b := newFixture(t)
 	schema := pgtest.QueryValue[string](t, b.pool, `SHOW search_path`)
 	other := pooltest.Connect(t, b.pool.Config().ConnString(), func(c *pgxpool.Config) {
 		c.ConnConfig.Database = "template1"
@@ -108,7 +108,7 @@ func TestSendTxRejectsAnotherDatabase(t *testing.T) {
 	}), io.EOF)
 }
 
-func TestWaitForAConnectionEnds(t *testing.T) {
+func TestWaitingForConnectionTimesOut(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -122,7 +122,7 @@ func TestWaitForAConnectionEnds(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			b := newBank(t, twoConnections)
+			b := newFixture(t, twoConnections)
 			client := dedupetest.NewClient(t, b.store, c.recovery, dedupe.Config{Transactional: c.transactional})
 			wait := func(ctx context.Context, op *dedupe.Operation) (store.Result, error) {
 				if !c.transactional {
@@ -135,7 +135,7 @@ func TestWaitForAConnectionEnds(t *testing.T) {
 			a, err := dedupetest.EngineOf(client).Claim(t.Context(), req)
 			wantErr(t, err, nil)
 			var r engine.RunResult
-			_, _ = b.do(t, numbered(1), bookWithPgx(b, func() error { // This holds the only free connection.
+			_, _ = b.do(t, nthKey(1), bookWithPgx(b, func() error { // This holds the only free connection.
 				r = dedupetest.RunHandler(t.Context(), a.Operation, wait)
 				return nil
 			}))
@@ -146,7 +146,7 @@ func TestWaitForAConnectionEnds(t *testing.T) {
 	}
 	t.Run("database/sql", func(t *testing.T) {
 		t.Parallel()
-		b := newBank(t)
+		b := newFixture(t)
 		db := stdlib.OpenDBFromPool(b.pool)
 		db.SetMaxOpenConns(1)
 		held, err := db.Conn(t.Context())
@@ -160,9 +160,9 @@ func TestWaitForAConnectionEnds(t *testing.T) {
 	})
 }
 
-func TestEveryReadLeavesAConnectionThatTurnedReadOnly(t *testing.T) {
+func TestReadsDiscardConnectionsThatBecameReadOnly(t *testing.T) {
 	t.Parallel()
-	b, ctx := newBank(t), t.Context()
+	b, ctx := newFixture(t), t.Context()
 	_, err := pgaudit.Migrate(ctx, b.pool)
 	wantErr(t, err, nil)
 	trail := pgaudit.New(b.pool)
@@ -192,9 +192,9 @@ func TestEveryReadLeavesAConnectionThatTurnedReadOnly(t *testing.T) {
 
 func errOf[T any](_ T, err error) error { return err }
 
-func TestReaderMayStayOnAReadOnlyServer(t *testing.T) {
+func TestLoadWorksOnReadOnlyServer(t *testing.T) {
 	t.Parallel()
-	b := newBank(t)
+	b := newFixture(t)
 	b.put(t, store.Record{Key: key, State: store.StateCompleted})
 	reader := postgres.New(pooltest.Connect(t, b.pool.Config().ConnString()+"&default_transaction_read_only=on"))
 	if rec, err := reader.Load(t.Context(), key); err != nil || rec.State != store.StateCompleted {
@@ -207,7 +207,7 @@ func TestRelayFollowsASwitchoverToTheStandby(t *testing.T) {
 	t.Parallel()
 	pair, sent := pooltest.NewReplicaPair(t), 0
 	cfg := dedupe.Config{Sender: outbox.SendFunc(func(context.Context, store.OutboxBatch) error { sent++; return nil })}
-	b := process(t, bankOn(t, pooltest.Connect(t, pair.MultiHostURL)).pool, dedupe.AtLeastOnce(), cfg)
+	b := newProcess(t, fixtureOn(t, pooltest.Connect(t, pair.MultiHostURL)).pool, dedupe.AtLeastOnce(), cfg)
 	eager := dedupetest.WithRelayInterval(b.client, 1)
 	relay, err := outbox.NewRelay(eager, key.Operation)
 	wantErr(t, err, nil)
@@ -218,7 +218,7 @@ func TestRelayFollowsASwitchoverToTheStandby(t *testing.T) {
 		t.Error("RunOnce succeeded even though both servers are read-only")
 	}
 	pair.Promote()
-	producer := process(t, pooltest.Connect(t, pair.MultiHostURL), dedupe.AtLeastOnce(), cfg)
+	producer := newProcess(t, pooltest.Connect(t, pair.MultiHostURL), dedupe.AtLeastOnce(), cfg)
 	wantErr(t, pgx.BeginFunc(t.Context(), producer.pool, func(tx pgx.Tx) error {
 		return postgres.SendTx(t.Context(), producer.client, tx, key, store.OutboxMessage{To: "entries", Key: "e-1"})
 	}), nil)

@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
-func TestWrongURLFailsEveryCallAndHidesThePassword(t *testing.T) {
+func TestInvalidURLFailsEveryCallWithoutLeakingPassword(t *testing.T) {
 	t.Parallel()
 	for _, s := range []*postgres.Store{
 		postgres.Database(""), postgres.Database("postgres://app:se cret@db:port/shop"), postgres.New(nil),
@@ -29,7 +29,7 @@ func TestWrongURLFailsEveryCallAndHidesThePassword(t *testing.T) {
 	}
 }
 
-func TestUnreachableDatabaseIsNoWrongSetup(t *testing.T) {
+func TestUnreachableDatabaseIsNotReportedAsMisconfigured(t *testing.T) {
 	t.Parallel()
 	s := postgres.Database("postgres://app@127.0.0.1:1/shop")
 	defer s.Close()

@@ -30,8 +30,8 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 )
 
-// A bank is a test fixture that holds a store and an application table of ledger entries in an isolated schema.
-type bank struct {
+// A fixture is a test fixture that holds a store and an application table of ledger entries in an isolated schema.
+type fixture struct {
 	pool   *pgxpool.Pool
 	store  *postgres.Store
 	client *dedupe.Client
@@ -43,18 +43,18 @@ var key = store.Key{Tenant: "acme", Operation: "book", ID: "entry-1"}
 
 var transactional = dedupe.Config{Transactional: true, MaxAttempts: 100}
 
-func newBank(t *testing.T, edits ...func(*pgxpool.Config)) bank {
+func newFixture(t *testing.T, edits ...func(*pgxpool.Config)) fixture {
 	t.Helper()
-	return bankOn(t, pooltest.Connect(t, pgtest.NewSchemaURL(t), edits...))
+	return fixtureOn(t, pooltest.Connect(t, pgtest.NewSchemaURL(t), edits...))
 }
 
-func bankOn(t *testing.T, pool *pgxpool.Pool) bank {
+func fixtureOn(t *testing.T, pool *pgxpool.Pool) fixture {
 	t.Helper()
 	applyMigrations(t, pool)
 	pgtest.MustExec(t, pool, `CREATE TABLE entries (id bigserial PRIMARY KEY, key text NOT NULL)`)
 	records := postgres.New(pool)
 	wantErr(t, records.Check(t.Context()), nil)
-	return bank{pool, records, dedupetest.NewClient(t, records, dedupe.AtLeastOnce(), transactional)}
+	return fixture{pool, records, dedupetest.NewClient(t, records, dedupe.AtLeastOnce(), transactional)}
 }
 
 type execer interface {
@@ -76,14 +76,14 @@ func applyMigrations(t *testing.T, db execer) {
 
 type handler = func(context.Context, *dedupe.Operation) (int64, error)
 
-func (b bank) do(t *testing.T, key store.Key, h handler) (int64, error) {
+func (b fixture) do(t *testing.T, key store.Key, h handler) (int64, error) {
 	reply, err := dedupetest.Do(t.Context(), b.client, key, []byte(`{}`), h)
 	return reply.Value, err
 }
 
 // bookEach inserts n entries concurrently, retrying each failed call as long as again returns true for its error. It
 // then checks that each entry was inserted exactly once and that its caller received the right ID.
-func (b bank) bookEach(t *testing.T, n int, h handler, again func(error) bool) {
+func (b fixture) bookEach(t *testing.T, n int, h handler, again func(error) bool) {
 	t.Helper()
 	ids := make([]int64, n)
 	var callers sync.WaitGroup
@@ -91,7 +91,7 @@ func (b bank) bookEach(t *testing.T, n int, h handler, again func(error) bool) {
 		callers.Go(func() {
 			var err error
 			for try := true; try; try = err != nil && again != nil && again(err) {
-				ids[i], err = b.do(t, numbered(i), h)
+				ids[i], err = b.do(t, nthKey(i), h)
 			}
 			if err != nil {
 				t.Error(err)
@@ -106,16 +106,16 @@ func (b bank) bookEach(t *testing.T, n int, h handler, again func(error) bool) {
 	}
 }
 
-func numbered(i int) store.Key { return store.Key{Operation: "book", ID: strconv.Itoa(i)} }
+func nthKey(i int) store.Key { return store.Key{Operation: "book", ID: strconv.Itoa(i)} }
 
-func (b bank) wantEntries(t *testing.T, want int) {
+func (b fixture) wantEntries(t *testing.T, want int) {
 	t.Helper()
 	if got := pgtest.QueryValue[int](t, b.pool, `SELECT count(*) FROM entries`); got != want {
 		t.Errorf("got %d entries, want %d", got, want)
 	}
 }
 
-func (b bank) put(t *testing.T, rec store.Record) {
+func (b fixture) put(t *testing.T, rec store.Record) {
 	t.Helper()
 	rec.Schema, rec.Revision = cmp.Or(rec.Schema, store.SchemaVersion), "1"
 	_, err := b.store.CompareAndSwap(t.Context(), rec.Key, store.AbsentAt(time.Now()), rec)
@@ -130,11 +130,11 @@ func wantErr(t *testing.T, got, want error) {
 }
 
 // A booker returns a handler that inserts an entry and, before the transaction ends, runs the given callback.
-type booker func(b bank, then func() error) handler
+type booker func(b fixture, then func() error) handler
 
 func succeed() error { return nil }
 
-func bookWithPgx(_ bank, then func() error) handler {
+func bookWithPgx(_ fixture, then func() error) handler {
 	return func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 		return postgres.Tx(ctx, op, func(tx pgx.Tx) (id int64, err error) {
 			err = tx.QueryRow(ctx, insertEntry, op.Key().ID).Scan(&id)
@@ -143,7 +143,7 @@ func bookWithPgx(_ bank, then func() error) handler {
 	}
 }
 
-func bookWithSQL(b bank, then func() error) handler {
+func bookWithSQL(b fixture, then func() error) handler {
 	db := stdlib.OpenDBFromPool(b.pool)
 	return func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 		return postgres.SQLTx(ctx, op, db, func(tx *sql.Tx) (id int64, err error) {
@@ -177,9 +177,9 @@ type proxy struct {
 }
 
 const (
-	aCommit = "commit\x00"
-	aCancel = "\x04\xd2\x16\x2e" // pgx sends a cancel request when a connection breaks; the proxy drops that too.
-	aRecord = `"revision":`      // Matches a record write, which autocommits outside a transaction.
+	commitMarker = "commit\x00"
+	cancelMarker = "\x04\xd2\x16\x2e" // pgx sends a cancel request when a connection breaks; the proxy drops that too.
+	recordMarker = `"revision":`      // Matches a record write, which autocommits outside a transaction.
 )
 
 var errCut = errors.New("the proxy cut the connection")
@@ -191,20 +191,20 @@ func (p *proxy) install(cfg *pgxpool.Config) {
 		if err != nil {
 			return nil, err
 		}
-		return &proxied{Conn: conn, proxy: p}, nil
+		return &proxiedConn{Conn: conn, proxy: p}, nil
 	}
 }
 
-type proxied struct {
+type proxiedConn struct {
 	net.Conn
 
 	proxy *proxy
 	cut   atomic.Bool
 }
 
-func (c *proxied) Write(request []byte) (int, error) {
+func (c *proxiedConn) Write(request []byte) (int, error) {
 	p := c.proxy
-	if c.cut.Load() || bytes.Index(request, []byte(aCancel)) == 4 {
+	if c.cut.Load() || bytes.Index(request, []byte(cancelMarker)) == 4 {
 		return 0, errCut
 	}
 	if !bytes.Contains(request, []byte(p.marker)) {
@@ -222,14 +222,14 @@ func (c *proxied) Write(request []byte) (int, error) {
 	return len(request), errCut
 }
 
-func (c *proxied) Read(response []byte) (int, error) {
+func (c *proxiedConn) Read(response []byte) (int, error) {
 	if c.cut.Load() {
 		return 0, errCut
 	}
 	return c.Conn.Read(response)
 }
 
-func (c *proxied) Close() error {
+func (c *proxiedConn) Close() error {
 	if c.proxy.silent.Load() == c.Conn {
 		return nil
 	}

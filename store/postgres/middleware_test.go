@@ -20,7 +20,7 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
 )
 
-func database(t *testing.T) *pgxpool.Pool {
+func newMigratedPool(t *testing.T) *pgxpool.Pool {
 	t.Helper()
 	pool := pooltest.Pool(t)
 	if _, err := postgres.Migrate(t.Context(), pool); err != nil {
@@ -29,14 +29,14 @@ func database(t *testing.T) *pgxpool.Pool {
 	return pool
 }
 
-func TestResponsesOnPostgreSQL(t *testing.T) {
+func TestMiddlewarePassesResponseTestsOnPostgreSQL(t *testing.T) {
 	t.Parallel()
-	idemhttptest.RunResponseTests(t, postgres.New(database(t)))
+	idemhttptest.RunResponseTests(t, postgres.New(newMigratedPool(t)))
 }
 
-func TestOnlyASuccessCommitsTheHandlersTransaction(t *testing.T) {
+func TestHandlerTransactionCommitsOnlyOnSuccessStatus(t *testing.T) {
 	t.Parallel()
-	pool := database(t)
+	pool := newMigratedPool(t)
 	pgtest.MustExec(t, pool, "CREATE TABLE payments (status int)")
 	store := postgres.New(pool)
 	e, err := idemhttp.New(store, idemhttp.Config{

@@ -16,7 +16,7 @@ import (
 
 // Future versions must stay compatible with rows written by v0.1: they must derive the same row IDs, decode the
 // records, and encode them identically.
-func TestRowsOfVersion01(t *testing.T) {
+func TestVersion01RowsRoundTrip(t *testing.T) {
 	t.Parallel()
 	var rows []struct {
 		ID, Key        string
@@ -43,21 +43,21 @@ func TestRowsOfVersion01(t *testing.T) {
 		got[0] = fmt.Sprintf(`\x%x`, got[0])
 		got[1] = json.RawMessage(fmt.Sprint(got[1]))
 		want := []any{row.ID, row.Record, row.NeedsAttention, row.AwaitsRelay, row.ClaimedAt, row.ExpiresAt}
-		if diff := testdiff.Diff(plain(got), plain(want)); diff != "" {
+		if diff := testdiff.Diff(normalizeJSON(got), normalizeJSON(want)); diff != "" {
 			t.Errorf("%s: the columns differ %s", row.Key, diff)
 		}
 	}
 }
 
-// plain round-trips columns through JSON so that comparisons ignore differences introduced by jsonb, such as key order.
-func plain(columns []any) (v any) {
+// normalizeJSON round-trips columns through JSON so that comparisons ignore differences introduced by jsonb, such as key order.
+func normalizeJSON(columns []any) (v any) {
 	text, _ := json.Marshal(columns)
 	_ = json.Unmarshal(text, &v)
 	return v
 }
 
 // The DynamoDB store has an equivalent test, which ensures that both stores use the same field names.
-func TestMembersAreNamedByTheStoredTags(t *testing.T) {
+func TestJSONFieldNamesMatchStoredTags(t *testing.T) {
 	t.Parallel()
 	for path, rec := range fieldtest.RecordPerField(t) {
 		if document := toJSON(reflect.ValueOf(rec)); !hasMember(document, path) {

@@ -41,24 +41,24 @@ func (p *payer) payInStep(ctx context.Context, op *dedupe.Operation) (int64, err
 	})
 }
 
-// process simulates a separate process by creating a new store and client on pool. The client has a short outcome
+// newProcess simulates a separate process by creating a new store and client on pool. The client has a short outcome
 // timeout, so it gives up quickly if it cannot write an outcome.
-func process(t *testing.T, pool *pgxpool.Pool, recovery dedupe.Recovery, cfg dedupe.Config) bank {
+func newProcess(t *testing.T, pool *pgxpool.Pool, recovery dedupe.Recovery, cfg dedupe.Config) fixture {
 	t.Helper()
 	dedupetest.EngineTimeoutsOf(&cfg).OutcomeTimeout, cfg.Logger = time.Second, slog.New(slog.DiscardHandler)
 	store := postgres.New(pool)
-	return bank{pool, store, dedupetest.NewClient(t, store, recovery, cfg)}
+	return fixture{pool, store, dedupetest.NewClient(t, store, recovery, cfg)}
 }
 
-// try is like do, but with a timeout.
-func (b bank) try(t *testing.T, patience time.Duration, h handler) error {
+// doWithTimeout is like do, but with a timeout.
+func (b fixture) doWithTimeout(t *testing.T, patience time.Duration, h handler) error {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	_, err := dedupetest.Do(ctx, b.client, key, []byte(`{}`), h)
 	return err
 }
 
-func TestFailoverToAStandbyThatWasCutOffPaysOnce(t *testing.T) {
+func TestFailoverToDisconnectedStandbyPaysOnce(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -75,17 +75,17 @@ func TestFailoverToAStandbyThatWasCutOffPaysOnce(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			pair, provider := pooltest.NewReplicaPair(t), payer{}
-			at := func(address string) bank {
-				return process(t, pooltest.Connect(t, address), dedupe.AtMostOnce(), dedupe.Config{})
+			at := func(address string) fixture {
+				return newProcess(t, pooltest.Connect(t, address), dedupe.AtMostOnce(), dedupe.Config{})
 			}
 			address := pair.PrimaryURL + c.settings
 			if c.pooler {
 				address = pgtest.StartPgBouncer(t, address)
 			}
-			bankOn(t, pooltest.Connect(t, pair.PrimaryURL))
+			fixtureOn(t, pooltest.Connect(t, pair.PrimaryURL))
 			pair.DisconnectStandby()
 			pair.ExecRepeatedly(c.interrupt)
-			if at(address).try(t, 15*time.Second, provider.pay) == nil {
+			if at(address).doWithTimeout(t, 15*time.Second, provider.pay) == nil {
 				t.Error("the operation succeeded while the standby was disconnected")
 			}
 			// No session may be left waiting for replication.
@@ -99,11 +99,11 @@ func TestFailoverToAStandbyThatWasCutOffPaysOnce(t *testing.T) {
 	}
 }
 
-func TestBeginWaitsForTheStandby(t *testing.T) {
+func TestStepDoesNotRunUntilItsStartIsReplicated(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	pair := pooltest.NewReplicaPair(t)
-	b := process(t, bankOn(t, pooltest.Connect(t, pair.PrimaryURL)).pool, dedupe.AtMostOnce(), dedupe.Config{})
+	b := newProcess(t, fixtureOn(t, pooltest.Connect(t, pair.PrimaryURL)).pool, dedupe.AtMostOnce(), dedupe.Config{})
 	var provider payer
 	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 		pair.DisconnectStandby()
@@ -120,14 +120,14 @@ func TestBeginWaitsForTheStandby(t *testing.T) {
 	wantErr(t, err, dedupe.ErrOutcomeUnknown) // The step did not run, so the handler's success does not count.
 }
 
-func TestCommitIsNoSuccessUntilTheStandbyHasIt(t *testing.T) {
+func TestCommitDoesNotReportSuccessUntilReplicated(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	onBothDrivers(t, func(t *testing.T, book booker) {
 		t.Parallel()
 		pair := pooltest.NewReplicaPair(t)
-		first := bankOn(t, pooltest.Connect(t, pair.PrimaryURL))
-		b := process(t, first.pool, dedupe.AtLeastOnce(), transactional)
+		first := fixtureOn(t, pooltest.Connect(t, pair.PrimaryURL))
+		b := newProcess(t, first.pool, dedupe.AtLeastOnce(), transactional)
 		stop := pair.ExecRepeatedly(pooltest.CancelSyncWaitsSQL)
 		ctx, leave := context.WithCancel(t.Context())
 		defer leave()
@@ -151,17 +151,17 @@ func TestCommitIsNoSuccessUntilTheStandbyHasIt(t *testing.T) {
 		_, err := first.do(t, key, book(first, succeed))
 		wantErr(t, err, nil)
 		pair.Promote()
-		bank{pool: pooltest.Connect(t, pair.StandbyURL)}.wantEntries(t, 1)
+		fixture{pool: pooltest.Connect(t, pair.StandbyURL)}.wantEntries(t, 1)
 	})
 }
 
 // When the primary restarts, commits that were still waiting for the standby become visible even though they have not
 // been replicated.
-func TestMessagesAreNotSentUntilTheStandbyHasThem(t *testing.T) {
+func TestOutboxMessagesAreNotSentUntilReplicated(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	pair, sent, message := pooltest.NewReplicaPair(t), 0, store.OutboxMessage{To: "entries", Key: "e-1"}
-	b := process(t, bankOn(t, pooltest.Connect(t, pair.PrimaryURL)).pool, dedupe.AtLeastOnce(), dedupe.Config{
+	b := newProcess(t, fixtureOn(t, pooltest.Connect(t, pair.PrimaryURL)).pool, dedupe.AtLeastOnce(), dedupe.Config{
 		Sender: outbox.SendFunc(func(context.Context, store.OutboxBatch) error { sent++; return nil }),
 	})
 	send := func(tx pgx.Tx) error { return postgres.SendTx(t.Context(), b.client, tx, key, message) }
@@ -206,11 +206,11 @@ func (c afterClaim) TraceQueryEnd(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQ
 
 type isClaim struct{}
 
-func TestPromotedStandbyDoesNotConfirmTheOldPrimarysWrite(t *testing.T) {
+func TestPromotedStandbyDoesNotConfirmWriteToOldPrimary(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	pair := pooltest.NewReplicaPair(t)
-	bankOn(t, pooltest.Connect(t, pair.PrimaryURL))
+	fixtureOn(t, pooltest.Connect(t, pair.PrimaryURL))
 	pair.DisconnectStandby()
 	pair.ExecRepeatedly(pooltest.CancelSyncWaitsSQL)
 	var pool *pgxpool.Pool
@@ -224,7 +224,7 @@ func TestPromotedStandbyDoesNotConfirmTheOldPrimarysWrite(t *testing.T) {
 			return nil
 		}
 	})
-	b := process(t, pool, dedupe.AtMostOnce(), dedupe.Config{})
+	b := newProcess(t, pool, dedupe.AtMostOnce(), dedupe.Config{})
 	_, err := b.do(t, key, func(context.Context, *dedupe.Operation) (int64, error) {
 		if pgtest.QueryValue[int](t, standby, `SELECT count(*) FROM claimonce_records`) != 1 {
 			t.Error("the handler ran even though its claim is missing from the new primary")
@@ -234,10 +234,10 @@ func TestPromotedStandbyDoesNotConfirmTheOldPrimarysWrite(t *testing.T) {
 	wantErr(t, err, nil)
 }
 
-func TestStoreKeepsTheContractWithAStandby(t *testing.T) {
+func TestStorePassesConformanceTestsWithStandby(t *testing.T) {
 	basetest.SkipIfShort(t)
 	pair := pooltest.NewReplicaPair(t)
-	b := bankOn(t, pooltest.Connect(t, pair.PrimaryURL))
+	b := fixtureOn(t, pooltest.Connect(t, pair.PrimaryURL))
 	storetest.Run(t, storetest.Harness{Open: func() (store.Store, error) { return b.store, nil }})
 
 	b.put(t, store.Record{Key: key, State: store.StateCompleted})
@@ -252,16 +252,16 @@ func TestStoreKeepsTheContractWithAStandby(t *testing.T) {
 // query the primary while the store's connections are blocked.
 type outage struct {
 	*pooltest.ReplicaPair
-	bank
+	fixture
 
-	observer bank
+	observer fixture
 }
 
 func newOutage(t *testing.T, recovery dedupe.Recovery, cfg dedupe.Config) outage {
 	t.Helper()
 	pair := pooltest.NewReplicaPair(t)
-	o := outage{ReplicaPair: pair, observer: bankOn(t, pooltest.Connect(t, pair.PrimaryURL))}
-	o.bank = process(t, pooltest.Connect(t, pair.PrimaryURL), recovery, cfg)
+	o := outage{ReplicaPair: pair, observer: fixtureOn(t, pooltest.Connect(t, pair.PrimaryURL))}
+	o.fixture = newProcess(t, pooltest.Connect(t, pair.PrimaryURL), recovery, cfg)
 	return o
 }
 
@@ -277,8 +277,8 @@ func (o outage) await(t *testing.T, condition string) {
 	}
 }
 
-// endAfterOutcome calls run and reconnects the standby only after the handler's outcome is written to the primary.
-func (o outage) endAfterOutcome(t *testing.T, run func()) {
+// reconnectAfterOutcome calls run and reconnects the standby only after the handler's outcome is written to the primary.
+func (o outage) reconnectAfterOutcome(t *testing.T, run func()) {
 	t.Helper()
 	var caller sync.WaitGroup
 	caller.Go(run)
@@ -287,7 +287,7 @@ func (o outage) endAfterOutcome(t *testing.T, run func()) {
 	caller.Wait()
 }
 
-func TestResultIsKeptAfterARenewalThatTheStandbyMissed(t *testing.T) {
+func TestResultIsStoredAfterUnreplicatedLeaseRenewal(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	cfg := dedupetest.WithEngineTimeouts(dedupe.Config{}, engine.Timeouts{RenewInterval: time.Second})
@@ -295,7 +295,7 @@ func TestResultIsKeptAfterARenewalThatTheStandbyMissed(t *testing.T) {
 	revision := func() string {
 		return pgtest.QueryValue[string](t, o.observer.pool, `SELECT record ->> 'revision' FROM claimonce_records`)
 	}
-	o.endAfterOutcome(t, func() {
+	o.reconnectAfterOutcome(t, func() {
 		_, _ = o.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 			o.DisconnectStandby()
 			for before := revision(); revision() == before; {
@@ -309,11 +309,11 @@ func TestResultIsKeptAfterARenewalThatTheStandbyMissed(t *testing.T) {
 	}
 }
 
-func TestStepRunsAgainAfterABeginThatTheStandbyMissed(t *testing.T) {
+func TestStepIsRetriedIfItsStartWasNotReplicated(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	o, provider := newOutage(t, dedupetest.RecoveryWithoutLookups(), dedupe.Config{}), payer{}
-	o.endAfterOutcome(t, func() {
+	o.reconnectAfterOutcome(t, func() {
 		_, _ = o.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 			o.DisconnectStandby()
 			defer o.ExecRepeatedly(pooltest.CancelSyncWaitsSQL)()
@@ -325,7 +325,7 @@ func TestStepRunsAgainAfterABeginThatTheStandbyMissed(t *testing.T) {
 	}
 }
 
-func TestClaimIsGivenUpWhileManyCallsWaitForTheStandby(t *testing.T) {
+func TestCanceledClaimIsReleasedWhileManyCallsWaitForStandby(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	o, provider := newOutage(t, dedupe.AtMostOnce(), dedupe.Config{}), payer{}
@@ -336,7 +336,7 @@ func TestClaimIsGivenUpWhileManyCallsWaitForTheStandby(t *testing.T) {
 	first.Go(func() { _, _ = dedupetest.Do(ctx, o.client, key, []byte(`{}`), provider.pay) })
 	o.await(t, `count(*) = 1`)
 	for i := range 40 {
-		others.Go(func() { _, _ = o.do(t, numbered(i), new(payer).pay) })
+		others.Go(func() { _, _ = o.do(t, nthKey(i), new(payer).pay) })
 	}
 	o.await(t, `count(*) > 8`) // more claims than the pool has connections
 	leave()

@@ -27,7 +27,7 @@ import (
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
-func TestMigrationsAgreeWithTheCheck(t *testing.T) {
+func TestMigrationsMatchSchemaCheck(t *testing.T) {
 	t.Parallel()
 	pooltest.MigrationSuite{
 		Table: "claimonce_records", Files: postgres.Migrations(), Migrate: postgres.Migrate,
@@ -38,7 +38,7 @@ func TestMigrationsAgreeWithTheCheck(t *testing.T) {
 func TestStoreClosesOnlyItsOwnPool(t *testing.T) {
 	t.Parallel()
 	url := pgtest.NewSchemaURL(t)
-	own, shared := postgres.Database(url), bankOn(t, pooltest.Connect(t, url)).store
+	own, shared := postgres.Database(url), fixtureOn(t, pooltest.Connect(t, url)).store
 	wantErr(t, own.Check(t.Context()), nil)
 	own.Close()
 	shared.Close()
@@ -48,7 +48,7 @@ func TestStoreClosesOnlyItsOwnPool(t *testing.T) {
 	}
 }
 
-func TestCheckSaysWhatToFix(t *testing.T) {
+func TestCheckExplainsHowToFixMisconfiguration(t *testing.T) {
 	t.Parallel()
 	for mistake, advice := range map[string]string{
 		`DROP TABLE claimonce_records`:               "claimonce table create",
@@ -57,7 +57,7 @@ func TestCheckSaysWhatToFix(t *testing.T) {
 		`SET default_transaction_read_only = on`:     "connect to the primary",
 		`SET ROLE pg_read_all_data`:                  "grant SELECT, INSERT and UPDATE",
 	} {
-		mistaken := pooltest.Connect(t, newBank(t).pool.Config().ConnString(), func(cfg *pgxpool.Config) {
+		mistaken := pooltest.Connect(t, newFixture(t).pool.Config().ConnString(), func(cfg *pgxpool.Config) {
 			cfg.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error { return errOf(conn.Exec(ctx, mistake)) }
 		})
 		err := postgres.New(mistaken).Check(t.Context())
@@ -68,11 +68,11 @@ func TestCheckSaysWhatToFix(t *testing.T) {
 }
 
 // Stored field names come from struct tags. If this test fails after you rename a field, restore the original tag.
-func TestStoredFormIsReadableAndStable(t *testing.T) {
+func TestStoredFormatIsReadableAndStable(t *testing.T) {
 	t.Parallel()
 	stored, err := os.ReadFile("../../tests/compat/v0.1/postgres.json")
 	wantErr(t, err, nil)
-	b := newBank(t)
+	b := newFixture(t)
 	b.put(t, store.Record{Key: key, State: store.StateRetryable})
 	pgtest.MustExec(t, b.pool, `UPDATE claimonce_records SET record = $1`, stored)
 	rec, err := b.store.Load(t.Context(), key)
@@ -93,7 +93,7 @@ func TestStoredFormIsReadableAndStable(t *testing.T) {
 
 func TestCorruptRecordNeverLooksAbsent(t *testing.T) {
 	t.Parallel()
-	b := newBank(t)
+	b := newFixture(t)
 	for _, corruption := range []string{
 		`'null'`, `'[]'`, `record - 'state'`, `record - 'revision'`, `record || '{"state":"secret"}'`,
 		`record || '{"attempt":"secret"}'`, `record || '{"steps":[1]}'`, `record || '{"expires_at":{}}'`,
@@ -111,28 +111,28 @@ func TestCorruptRecordNeverLooksAbsent(t *testing.T) {
 	}
 }
 
-func TestStoreKeepsTheContract(t *testing.T) {
-	b := newBank(t)
+func TestStorePassesConformanceTests(t *testing.T) {
+	b := newFixture(t)
 	storetest.Run(t, storetest.Harness{Open: func() (store.Store, error) { return postgres.New(b.pool), nil }})
 }
 
-func TestStoreKeepsTheContractWhenCommitsAreLost(t *testing.T) {
+func TestStorePassesConformanceTestsWhenCommitsAreLost(t *testing.T) {
 	basetest.SkipIfShort(t)
-	p := &proxy{marker: aRecord, faults: []fault{3: loseResponse, 10: loseRequest}}
-	b := newBank(t, p.install)
+	p := &proxy{marker: recordMarker, faults: []fault{3: loseResponse, 10: loseRequest}}
+	b := newFixture(t, p.install)
 	storetest.Run(t, storetest.Harness{
-		RetriesCalls: true, Open: func() (store.Store, error) { return repeating{b.store}, nil },
+		RetriesCalls: true, Open: func() (store.Store, error) { return retryingStore{b.store}, nil },
 	})
 	if p.seen.Load() == 0 {
 		t.Error("the proxy saw no write")
 	}
 }
 
-// repeating wraps a store and handles a dropped connection the way the client does: it retries the write, and reports
+// retryingStore wraps a store and handles a dropped connection the way the client does: it retries the write, and reports
 // success if it finds its own revision already stored.
-type repeating struct{ *postgres.Store }
+type retryingStore struct{ *postgres.Store }
 
-func (r repeating) CompareAndSwap(
+func (r retryingStore) CompareAndSwap(
 	ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
 	before, _ := r.Load(ctx, key)
@@ -149,10 +149,10 @@ func (r repeating) CompareAndSwap(
 
 // This test cannot run in parallel, because killing one backend makes PostgreSQL terminate all the others and recover
 // from its write-ahead log.
-func TestEachEntryIsBookedOnceWhenTheServerCrashes(t *testing.T) {
+func TestEachEntryIsInsertedOnceWhenServerCrashes(t *testing.T) {
 	basetest.SkipIfShort(t)
 	onBothDrivers(t, func(t *testing.T, book booker) {
-		b := newBank(t)
+		b := newFixture(t)
 		// Three of the COMMITs kill their own backend, once each. Each kill is recorded by creating a directory,
 		// because the crash would roll back anything written to the database.
 		b.atCommit(t, `IF NEW.key IN ('10', '30', '50') THEN EXECUTE format(
@@ -166,30 +166,30 @@ func TestEachEntryIsBookedOnceWhenTheServerCrashes(t *testing.T) {
 	})
 }
 
-func TestStoreKeepsTheContractBehindPgBouncer(t *testing.T) {
+func TestStorePassesConformanceTestsBehindPgBouncer(t *testing.T) {
 	basetest.SkipIfShort(t)
-	b := bankOn(t, pooltest.Connect(t, pgtest.PgBouncerURL(t)))
+	b := fixtureOn(t, pooltest.Connect(t, pgtest.PgBouncerURL(t)))
 	storetest.Run(t, storetest.Harness{Open: func() (store.Store, error) { return b.store, nil }})
 }
 
-func TestLostCommitsBehindPgBouncer(t *testing.T) {
+func TestLostCommitsCauseNoDuplicatesBehindPgBouncer(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
-	booksOnceWhenCommitsAreLost(t, pgtest.PgBouncerURL)
+	testInsertsOnceWithLostCommits(t, pgtest.PgBouncerURL)
 }
 
-func TestLostPreparedStatementIsExplained(t *testing.T) {
+func TestMissingPreparedStatementErrorSuggestsPoolerSetting(t *testing.T) {
 	t.Parallel()
-	b := newBank(t, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
+	b := newFixture(t, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
 	pgtest.MustExec(t, b.pool, `DEALLOCATE ALL`) // as if a pooler had switched connections
 	if err := b.store.Check(t.Context()); !strings.Contains(fmt.Sprint(err), "default_query_exec_mode=exec") {
 		t.Errorf("got %v, want an error that suggests the setting for connection poolers", err)
 	}
 }
 
-func TestBrowseFiltersAndPages(t *testing.T) {
+func TestListFiltersAndPaginates(t *testing.T) {
 	t.Parallel()
-	b, now := newBank(t), time.Now()
+	b, now := newFixture(t), time.Now()
 	for id, rec := range map[string]store.Record{
 		"a":       {State: store.StateCompleted, Lease: store.Lease{ClaimedAt: now.Add(-time.Hour)}},
 		"b":       {State: store.StateUnknown, Lease: store.Lease{ClaimedAt: now.Add(-time.Hour)}},
@@ -224,9 +224,9 @@ func TestBrowseFiltersAndPages(t *testing.T) {
 	wantErr(t, err, nil)
 }
 
-func TestPurgeSparesAKeyThatIsClaimedMeanwhile(t *testing.T) {
+func TestPurgeSkipsConcurrentlyClaimedKey(t *testing.T) {
 	t.Parallel()
-	b, now := newBank(t), time.Now()
+	b, now := newFixture(t), time.Now()
 	for id, days := range map[string]int{key.ID: -1, "expired": -1, "alive": 1} {
 		k := store.Key{Tenant: key.Tenant, Operation: key.Operation, ID: id}
 		b.put(t, store.Record{Key: k, State: store.StateCompleted, ExpiresAt: now.AddDate(0, 0, days)})
@@ -245,7 +245,7 @@ func TestPurgeSparesAKeyThatIsClaimedMeanwhile(t *testing.T) {
 
 func TestSweepDeletesOnlyExpiredRecords(t *testing.T) {
 	t.Parallel()
-	b, now := newBank(t), time.Now()
+	b, now := newFixture(t), time.Now()
 	old := now.AddDate(0, 0, -30)
 	for id, rec := range map[string]store.Record{
 		"expired":      {State: store.StateCompleted, ExpiresAt: old},
@@ -274,11 +274,11 @@ func TestSweepDeletesOnlyExpiredRecords(t *testing.T) {
 	}
 }
 
-// withFastMachine returns a new store for which the local clock is a week ahead of the database's. The record for key
+// newSkewedStore returns a new store for which the local clock is a week ahead of the database's. The record for key
 // looks expired by the local clock, but by the database's clock it has six days left.
-func withFastMachine(t *testing.T) *postgres.Store {
+func newSkewedStore(t *testing.T) *postgres.Store {
 	t.Helper()
-	b := newBank(t, func(cfg *pgxpool.Config) { cfg.ConnConfig.RuntimeParams["search_path"] += ",pg_catalog" })
+	b := newFixture(t, func(cfg *pgxpool.Config) { cfg.ConnConfig.RuntimeParams["search_path"] += ",pg_catalog" })
 	b.put(t, store.Record{Key: key, State: store.StateCompleted, ExpiresAt: time.Now().AddDate(0, 0, -1)})
 	for _, f := range []string{"now()", "clock_timestamp()"} {
 		pgtest.MustExec(t, b.pool,
@@ -288,9 +288,9 @@ func withFastMachine(t *testing.T) *postgres.Store {
 	return postgres.New(b.pool)
 }
 
-func TestPurgeDeletesNothingEarlyIfThisMachinesClockIsFast(t *testing.T) {
+func TestPurgeKeepsLiveRecordsWhenLocalClockIsAhead(t *testing.T) {
 	t.Parallel()
-	s := withFastMachine(t)
+	s := newSkewedStore(t)
 	for _, dryRun := range []bool{true, false} {
 		page, err := s.Purge(t.Context(), store.PurgeRequest{ExpiredBy: time.Now(), DryRun: dryRun})
 		if page.Deleted != 0 || err != nil {
@@ -301,18 +301,18 @@ func TestPurgeDeletesNothingEarlyIfThisMachinesClockIsFast(t *testing.T) {
 
 // Check must measure the clock skew. Otherwise a worker with a fast clock would mistake a live record for an expired
 // one on its first claim.
-func TestCheckReadsTheDatabasesClock(t *testing.T) {
+func TestCheckMeasuresClockSkew(t *testing.T) {
 	t.Parallel()
-	s := withFastMachine(t)
+	s := newSkewedStore(t)
 	wantErr(t, s.Check(t.Context()), nil)
 	if ahead, known := s.Describe().ClockSkew(); !known || ahead < 6*24*time.Hour {
 		t.Errorf("got a skew of %v (known: %t), want a week", ahead, known)
 	}
 }
 
-func TestSweepDeletesNothingEarlyIfTheDatabasesClockIsFast(t *testing.T) {
+func TestSweepKeepsLiveRecordsWhenDatabaseClockIsAhead(t *testing.T) {
 	t.Parallel()
-	b := newBank(t, func(cfg *pgxpool.Config) { cfg.ConnConfig.RuntimeParams["search_path"] += ",pg_catalog" })
+	b := newFixture(t, func(cfg *pgxpool.Config) { cfg.ConnConfig.RuntimeParams["search_path"] += ",pg_catalog" })
 	b.put(t, store.Record{Key: key, State: store.StateCompleted, ExpiresAt: time.Now().AddDate(0, 0, 1)})
 	pgtest.MustExec(t, b.pool, `CREATE FUNCTION now() RETURNS timestamptz RETURN pg_catalog.now() + interval '1 week'`)
 	if deleted, err := b.store.Sweep(t.Context()); deleted != 0 || err != nil {
@@ -320,9 +320,9 @@ func TestSweepDeletesNothingEarlyIfTheDatabasesClockIsFast(t *testing.T) {
 	}
 }
 
-func TestSweeperFindsARecordByItsClaim(t *testing.T) {
+func TestSweeperFindsExpiredRecordByClaimTime(t *testing.T) {
 	t.Parallel()
-	b, old := newBank(t), time.Now().AddDate(0, 0, -30)
+	b, old := newFixture(t), time.Now().AddDate(0, 0, -30)
 	b.put(t, store.Record{
 		Key: key, State: store.StateInProgress, Window: time.Hour,
 		Lease: store.Lease{ClaimedAt: old},
@@ -334,12 +334,12 @@ func TestSweeperFindsARecordByItsClaim(t *testing.T) {
 	}
 }
 
-func TestCompletionsTouchNoIndexAndDuplicatesWriteNothing(t *testing.T) {
+func TestCompletionsUseHOTUpdatesAndDuplicatesDoNotWrite(t *testing.T) {
 	t.Parallel()
-	b := newBank(t, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
+	b := newFixture(t, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
 	const operations = 200
 	for i := range 2 * operations {
-		_, err := b.do(t, numbered(i/2), func(context.Context, *dedupe.Operation) (int64, error) { return 1, nil })
+		_, err := b.do(t, nthKey(i/2), func(context.Context, *dedupe.Operation) (int64, error) { return 1, nil })
 		wantErr(t, err, nil)
 	}
 	pgtest.MustExec(t, b.pool, `SELECT pg_stat_force_next_flush()`)
@@ -353,9 +353,9 @@ func TestCompletionsTouchNoIndexAndDuplicatesWriteNothing(t *testing.T) {
 // This test fails if a larger record or a lower fillfactor invalidates the storage figures in docs/postgres.md. It
 // measures a single row because the size of the table depends on when vacuum runs. Indexes and partially filled pages
 // add about 300 bytes per record.
-func TestRefundWithLabelsTakesLessThan1500BytesOfAPage(t *testing.T) {
+func TestRefundRecordWithLabelsUsesUnder1500Bytes(t *testing.T) {
 	t.Parallel()
-	b := newBank(t)
+	b := newFixture(t)
 	client := dedupetest.NewClient(t, b.store, dedupe.SameKey(24*time.Hour), dedupe.Config{})
 	refund := func(ctx context.Context, op *dedupe.Operation) (string, error) {
 		return dedupe.Step(ctx, op, "refund", func(context.Context, string) (string, error) {
@@ -376,9 +376,9 @@ func TestRefundWithLabelsTakesLessThan1500BytesOfAPage(t *testing.T) {
 
 // PostgreSQL resets its statistics counters after a crash, restore or failover. That is also when operators are likely
 // to run a comparison, which uses Size to show its progress.
-func TestSizeSurvivesAResetOfTheCounters(t *testing.T) {
+func TestSizeEstimateSurvivesStatisticsReset(t *testing.T) {
 	t.Parallel()
-	b := newBank(t)
+	b := newFixture(t)
 	pgtest.MustExec(t, b.pool, `UPDATE pg_class SET reltuples = 300000 WHERE oid = 'claimonce_records'::regclass`)
 	size, err := b.store.Size(t.Context())
 	wantErr(t, err, nil)

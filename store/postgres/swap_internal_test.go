@@ -10,7 +10,7 @@ import (
 
 // If a claim conflicts with a record that holds its own owner token, the handler is allowed to run. The store must
 // therefore wait until that record has reached the standby.
-func TestConflictOfEveryClaimWaitsForTheStandby(t *testing.T) {
+func TestConflictingClaimAlwaysWaitsForStandby(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	for _, kind := range []store.HandlerKind{store.HandlerSteps, store.HandlerCall} {

@@ -30,7 +30,7 @@ func twoConnections(cfg *pgxpool.Config) { cfg.MaxConns = 2 }
 func TestFailedHandlerLeavesNoTransactionOpen(t *testing.T) {
 	t.Parallel()
 	onBothDrivers(t, func(t *testing.T, book booker) {
-		b := newBank(t, twoConnections)
+		b := newFixture(t, twoConnections)
 		for name, fail := range map[string]func() error{
 			"error":  func() error { return io.EOF },
 			"panic":  func() error { panic("bug") },
@@ -56,9 +56,9 @@ func TestFailedHandlerLeavesNoTransactionOpen(t *testing.T) {
 	})
 }
 
-func TestHandlerMayRespondAfterItsTransactionFailed(t *testing.T) {
+func TestHandlerCanReturnResultAfterItsTransactionFails(t *testing.T) {
 	t.Parallel()
-	b := newBank(t)
+	b := newFixture(t)
 	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 		_, _ = bookWithPgx(b, func() error { return io.EOF })(ctx, op)
 		return 409, nil
@@ -69,13 +69,13 @@ func TestHandlerMayRespondAfterItsTransactionFailed(t *testing.T) {
 
 func TestTransactionsLeaveAConnectionForTheStore(t *testing.T) {
 	t.Parallel()
-	b := newBank(t, twoConnections)
+	b := newFixture(t, twoConnections)
 	b.bookEach(t, 16, bookWithPgx(b, func() error { return b.store.Check(t.Context()) }), nil)
 }
 
-func TestHandlerCannotCommitUnnoticed(t *testing.T) {
+func TestCommitByHandlerIsBlockedOrDetected(t *testing.T) {
 	t.Parallel()
-	b := newBank(t)
+	b := newFixture(t)
 	_, _ = b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 		return postgres.Tx(ctx, op, func(tx pgx.Tx) (int64, error) {
 			_, err := tx.Exec(ctx, insertEntry, key.ID)
@@ -92,18 +92,18 @@ func TestHandlerCannotCommitUnnoticed(t *testing.T) {
 
 // If the handler ends the transaction itself, the outcome must be unknown. Retrying would repeat any committed writes,
 // and completing the operation would lose any that were rolled back.
-func TestStatementThatEndsTheTransactionIsNoticed(t *testing.T) {
+func TestRawCommitOrRollbackMakesOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	for _, statement := range []string{`BEGIN; INSERT INTO entries (key) VALUES (''); COMMIT; SELECT 1/0`, `ROLLBACK`} {
-		b := newBank(t)
-		_, err := b.do(t, numbered(1), func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+		b := newFixture(t)
+		_, err := b.do(t, nthKey(1), func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 			return postgres.Tx(ctx, op, func(tx pgx.Tx) (int64, error) {
 				_, err := tx.Exec(ctx, statement)
 				return 0, err
 			})
 		})
 		wantErr(t, err, dedupe.ErrOutcomeUnknown)
-		_, err = b.do(t, numbered(2), func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+		_, err = b.do(t, nthKey(2), func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 			return postgres.SQLTx(ctx, op, stdlib.OpenDBFromPool(b.pool), func(tx *sql.Tx) (int64, error) {
 				_, err := tx.ExecContext(ctx, statement)
 				return 0, err
@@ -116,7 +116,7 @@ func TestStatementThatEndsTheTransactionIsNoticed(t *testing.T) {
 // A nested transaction would deadlock waiting for the outer transaction's connection or locks.
 func TestNestedTxIsRejectedBeforeItBegins(t *testing.T) {
 	t.Parallel()
-	b := newBank(t)
+	b := newFixture(t)
 	inner := bookWithPgx(b, func() error { return errors.New("the inner transaction began") })
 	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 		return postgres.Tx(ctx, op, func(pgx.Tx) (int64, error) { return inner(ctx, op) })
@@ -126,7 +126,7 @@ func TestNestedTxIsRejectedBeforeItBegins(t *testing.T) {
 
 func TestHandlerThatReturnsBeforeItsTxIsNotCompleted(t *testing.T) {
 	t.Parallel()
-	b, inside := newBank(t), make(chan error)
+	b, inside := newFixture(t), make(chan error)
 	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 		slow := bookWithPgx(b, func() error { inside <- nil; <-t.Context().Done(); return nil })
 		go func() { _, _ = slow(ctx, op) }()
@@ -135,9 +135,9 @@ func TestHandlerThatReturnsBeforeItsTxIsNotCompleted(t *testing.T) {
 	wantErr(t, err, store.ErrRejected)
 }
 
-func TestTxRejectsWhatCannotWork(t *testing.T) {
+func TestTxRejectsInvalidUsage(t *testing.T) {
 	t.Parallel()
-	b := newBank(t, twoConnections)
+	b := newFixture(t, twoConnections)
 	book := bookWithPgx(b, succeed)
 	_, err := b.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
 		_, _ = book(ctx, op)
@@ -145,7 +145,7 @@ func TestTxRejectsWhatCannotWork(t *testing.T) {
 	})
 	wantErr(t, err, store.ErrMisconfigured)
 
-	_, err = newBank(t, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 }).do(t, key, book)
+	_, err = newFixture(t, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 }).do(t, key, book)
 	wantErr(t, err, store.ErrMisconfigured)
 
 	b.client = dedupetest.CloneClientWithStore(t, b.client, memstore.New())
@@ -158,7 +158,7 @@ func TestTxRejectsWhatCannotWork(t *testing.T) {
 func TestWorksWithoutPreparedStatements(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
-		b := newBank(t, func(cfg *pgxpool.Config) { cfg.ConnConfig.DefaultQueryExecMode = mode })
+		b := newFixture(t, func(cfg *pgxpool.Config) { cfg.ConnConfig.DefaultQueryExecMode = mode })
 		_, doErr := b.do(t, key, bookWithPgx(b, succeed))
 		_, listErr := b.store.List(t.Context(), store.Query{Attention: true})
 		_, sweepErr := b.store.Sweep(t.Context())
@@ -218,13 +218,13 @@ func (e bunError) Error() string { return "refused" }
 
 func (e bunError) Field(name byte) string { return e.fields[name] }
 
-func likeBun(code string) error { return bunError{map[byte]string{'C': code}} }
+func newBunError(code string) error { return bunError{map[byte]string{'C': code}} }
 
 func withoutCode(string) error { return io.ErrNoProgress }
 
 // execWith runs statement in SQLTx and returns the resulting state of the record. A rejected commit is treated as a
 // permanent failure.
-func (b bank) execWith(t *testing.T, errorOf func(string) error, statement string) store.State {
+func (b fixture) execWith(t *testing.T, errorOf func(string) error, statement string) store.State {
 	t.Helper()
 	db := sql.OpenDB(otherDriver{stdlib.GetConnector(*b.pool.Config().ConnConfig), errorOf})
 	defer func() { wantErr(t, db.Close(), nil) }()
@@ -240,23 +240,23 @@ func (b bank) execWith(t *testing.T, errorOf func(string) error, statement strin
 	return rec.State
 }
 
-func TestOwnCommitIsNoticedWithAnyDriver(t *testing.T) {
+func TestCommitByHandlerIsDetectedWithAnyDriver(t *testing.T) {
 	t.Parallel()
 	for statement, want := range map[string]store.State{
 		`INSERT INTO entries (key) VALUES (''); COMMIT`: store.StateUnknown,
 		`SELECT 1/0`: store.StateRetryable,
 	} {
-		if got := newBank(t).execWith(t, withoutCode, statement); got != want {
+		if got := newFixture(t).execWith(t, withoutCode, statement); got != want {
 			t.Errorf("%s: got %v, want %v", statement, got, want)
 		}
 	}
 }
 
-func TestRejectionIsRecognisedWithBunsDriver(t *testing.T) {
+func TestRejectedCommitIsRecognizedWithBunDriver(t *testing.T) {
 	t.Parallel()
-	b := newBank(t)
+	b := newFixture(t)
 	b.atCommit(t, `RAISE unique_violation`)
-	if got := b.execWith(t, likeBun, `INSERT INTO entries (key) VALUES ('')`); got != store.StateFailed {
+	if got := b.execWith(t, newBunError, `INSERT INTO entries (key) VALUES ('')`); got != store.StateFailed {
 		t.Errorf("got %v, want failed", got)
 	}
 }

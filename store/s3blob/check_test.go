@@ -30,8 +30,8 @@ func days(n int) string { return fmt.Sprintf("<Days>%d</Days>", n) }
 
 func under(prefix string) string { return "<Filter><Prefix>" + prefix + "</Prefix></Filter>" }
 
-// moves returns a lifecycle rule that transitions objects under prefix to the given storage class.
-func moves(prefix, class, when string) string {
+// transition returns a lifecycle rule that transitions objects under prefix to the given storage class.
+func transition(prefix, class, when string) string {
 	return fmt.Sprintf(
 		"<Rule><ID>m</ID><Status>Enabled</Status>%s<Transition>%s<StorageClass>%s</StorageClass></Transition></Rule>",
 		under(prefix), when, class)
@@ -39,7 +39,7 @@ func moves(prefix, class, when string) string {
 
 // With a 15-day window, a blob expires after 16 days. Because S3 counts in whole days, a lifecycle rule must keep
 // objects for at least 17 days.
-func TestCheckJudgesTheRulesOfTheBucket(t *testing.T) {
+func TestCheckValidatesLifecycleRules(t *testing.T) {
 	t.Parallel()
 	good := rule(under("blobs/expires/"), days(17))
 	fine, tooEarly, never := error(nil), store.ErrMisconfigured, s3blob.ErrNeverDeleted
@@ -85,19 +85,19 @@ func TestCheckJudgesTheRulesOfTheBucket(t *testing.T) {
 		"only removes delete markers": {
 			[]string{rule(under(""), "<ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker>")}, never,
 		},
-		"archives the whole bucket": {[]string{good, moves("", "DEEP_ARCHIVE", days(1))}, tooEarly},
-		"archives before expiry":    {[]string{good, moves("blobs/expires/", "GLACIER", days(16))}, tooEarly},
-		"archives after expiry":     {[]string{good, moves("blobs/expires/", "GLACIER", days(17))}, fine},
-		"archives permanent blobs":  {[]string{good, moves("blobs/keep/", "GLACIER", days(4000))}, tooEarly},
+		"archives the whole bucket": {[]string{good, transition("", "DEEP_ARCHIVE", days(1))}, tooEarly},
+		"archives before expiry":    {[]string{good, transition("blobs/expires/", "GLACIER", days(16))}, tooEarly},
+		"archives after expiry":     {[]string{good, transition("blobs/expires/", "GLACIER", days(17))}, fine},
+		"archives permanent blobs":  {[]string{good, transition("blobs/keep/", "GLACIER", days(4000))}, tooEarly},
 		"archives on a fixed date": {
-			[]string{good, moves("blobs/expires/", "GLACIER", "<Date>2087-01-01T00:00:00Z</Date>")}, tooEarly,
+			[]string{good, transition("blobs/expires/", "GLACIER", "<Date>2087-01-01T00:00:00Z</Date>")}, tooEarly,
 		},
-		"archives an unrelated prefix": {[]string{good, moves("logs/", "GLACIER", days(1))}, fine},
+		"archives an unrelated prefix": {[]string{good, transition("logs/", "GLACIER", days(1))}, fine},
 		"transitions to a readable storage class": {
-			[]string{good, moves("", "STANDARD_IA", days(30)), moves("", "GLACIER_IR", days(90))}, fine,
+			[]string{good, transition("", "STANDARD_IA", days(30)), transition("", "GLACIER_IR", days(90))}, fine,
 		},
 		"disabled archive rule": {
-			[]string{good, strings.Replace(moves("", "GLACIER", days(1)), "Enabled", "Disabled", 1)}, fine,
+			[]string{good, strings.Replace(transition("", "GLACIER", days(1)), "Enabled", "Disabled", 1)}, fine,
 		},
 		"rule without an expiration": {
 			[]string{"<Rule><ID>r</ID><Status>Enabled</Status><Filter><Prefix></Prefix></Filter></Rule>"}, never,
@@ -105,7 +105,7 @@ func TestCheckJudgesTheRulesOfTheBucket(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			b, s := double(t, s3blob.Config{Prefix: "blobs", Window: 15 * 24 * time.Hour})
+			b, s := newTestStore(t, s3blob.Config{Prefix: "blobs", Window: 15 * 24 * time.Hour})
 			response := lifecycle(c.rules...)
 			if c.rules == nil {
 				response = responds(http.StatusNotFound, "NoSuchLifecycleConfiguration")
@@ -124,11 +124,11 @@ func TestCheckJudgesTheRulesOfTheBucket(t *testing.T) {
 
 // With a default window shorter than the client's, Check would accept a lifecycle rule that deletes results while they
 // are still needed to answer duplicates.
-func TestDefaultWindowIsThatOfAClient(t *testing.T) {
+func TestDefaultWindowMatchesClientDefault(t *testing.T) {
 	t.Parallel()
 	enough := int(rules.DefaultWindow/(24*time.Hour)) + 2
 	for n, want := range map[int]error{enough - 1: store.ErrMisconfigured, enough: nil} {
-		b, s := double(t, s3blob.Config{})
+		b, s := newTestStore(t, s3blob.Config{})
 		b.faults = append(b.faults, lifecycle(rule(under("claimonce/expires/"), days(n))))
 		if err := s.Check(t.Context()); !errors.Is(err, want) {
 			t.Errorf("after %d days: got %v, want %v", n, err, want)

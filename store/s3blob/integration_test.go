@@ -20,8 +20,8 @@ import (
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
-// bucket creates a bucket on the third-party S3 server at CLAIMONCE_S3_ENDPOINT.
-func bucket(t *testing.T) (client *s3.Client, name string) {
+// createBucket creates a bucket on the third-party S3 server at CLAIMONCE_S3_ENDPOINT.
+func createBucket(t *testing.T) (client *s3.Client, name string) {
 	t.Helper()
 	endpoint := os.Getenv("CLAIMONCE_S3_ENDPOINT")
 	if endpoint == "" {
@@ -38,17 +38,17 @@ func bucket(t *testing.T) (client *s3.Client, name string) {
 	return client, name
 }
 
-func TestIntegrationStoreKeepsTheContract(t *testing.T) {
+func TestIntegrationStorePassesConformanceTests(t *testing.T) {
 	t.Parallel()
-	client, name := bucket(t)
+	client, name := createBucket(t)
 	storetest.RunBlobs(t, storetest.BlobHarness{
 		Open: func() (results.BlobStore, error) { return s3blob.New(client, name, s3blob.Config{}) },
 	})
 }
 
-func TestIntegrationCheckReadsTheRulesOfTheBucket(t *testing.T) {
+func TestIntegrationCheckReadsLifecycleRules(t *testing.T) {
 	t.Parallel()
-	client, name := bucket(t)
+	client, name := createBucket(t)
 	s, err := s3blob.New(client, name, s3blob.Config{})
 	if err != nil {
 		t.Fatal(err)
@@ -74,9 +74,9 @@ func TestIntegrationCheckReadsTheRulesOfTheBucket(t *testing.T) {
 	}
 }
 
-func TestIntegrationABucketThatIsNotThereIsSetup(t *testing.T) {
+func TestIntegrationMissingBucketReturnsErrMisconfigured(t *testing.T) {
 	t.Parallel()
-	client, name := bucket(t)
+	client, name := createBucket(t)
 	s, err := s3blob.New(client, name+"-not", s3blob.Config{})
 	if err != nil {
 		t.Fatal(err)

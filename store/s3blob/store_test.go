@@ -25,9 +25,9 @@ import (
 	"github.com/claimonce/claimonce/store/storetest"
 )
 
-// bucketDouble is an in-memory S3 bucket. If faults are queued, the next one handles the request instead of the bucket.
+// fakeBucket is an in-memory S3 bucket. If faults are queued, the next one handles the request instead of the bucket.
 // A fault can call done to make the request take effect anyway.
-type bucketDouble struct {
+type fakeBucket struct {
 	mu      sync.Mutex
 	objects map[string][]byte
 	faults  []func(w http.ResponseWriter, done func())
@@ -35,7 +35,7 @@ type bucketDouble struct {
 	header  http.Header // headers of the most recent request
 }
 
-func (b *bucketDouble) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (b *fakeBucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return // The client disconnected.
@@ -55,7 +55,7 @@ func (b *bucketDouble) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	b.respond(w, r, body)
 }
 
-func (b *bucketDouble) respond(w http.ResponseWriter, r *http.Request, body []byte) {
+func (b *fakeBucket) respond(w http.ResponseWriter, r *http.Request, body []byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if r.Method == http.MethodPut {
@@ -79,22 +79,22 @@ func responds(status int, code string) func(http.ResponseWriter, func()) {
 	return func(w http.ResponseWriter, _ func()) { reject(w, status, code) }
 }
 
-// lost is a fault that applies the request and then drops the connection without responding.
-func lost(_ http.ResponseWriter, done func()) {
+// dropResponse is a fault that applies the request and then drops the connection without responding.
+func dropResponse(_ http.ResponseWriter, done func()) {
 	done()
 	panic(http.ErrAbortHandler)
 }
 
-func cut(w http.ResponseWriter, _ func()) {
+func truncateResponse(w http.ResponseWriter, _ func()) {
 	w.Header().Set("Content-Length", "4")
 	_, _ = io.WriteString(w, "wh")
 	_ = http.NewResponseController(w).Flush()
 	panic(http.ErrAbortHandler)
 }
 
-func double(t *testing.T, cfg s3blob.Config) (*bucketDouble, *s3blob.Store) {
+func newTestStore(t *testing.T, cfg s3blob.Config) (*fakeBucket, *s3blob.Store) {
 	t.Helper()
-	b := &bucketDouble{objects: map[string][]byte{}}
+	b := &fakeBucket{objects: map[string][]byte{}}
 	server := httptest.NewServer(b)
 	t.Cleanup(server.Close)
 	client := s3.NewFromConfig(aws.Config{
@@ -111,21 +111,21 @@ func double(t *testing.T, cfg s3blob.Config) (*bucketDouble, *s3blob.Store) {
 
 var blob = "aa/" + strings.Repeat("a", 64)
 
-func TestStoreKeepsTheContract(t *testing.T) {
+func TestStorePassesConformanceTests(t *testing.T) {
 	t.Parallel()
-	_, s := double(t, s3blob.Config{})
+	_, s := newTestStore(t, s3blob.Config{})
 	storetest.RunBlobs(t, storetest.BlobHarness{Open: func() (results.BlobStore, error) { return s, nil }})
 }
 
-func TestCallsAreRepeatedWhereTheResponseDidNotCome(t *testing.T) {
+func TestCallsAreRetriedAfterServerErrorOrLostResponse(t *testing.T) {
 	t.Parallel()
 	for name, fault := range map[string]func(http.ResponseWriter, func()){
 		"503": responds(http.StatusServiceUnavailable, "SlowDown"),
-		"500": responds(http.StatusInternalServerError, "InternalError"), "response lost": lost,
+		"500": responds(http.StatusInternalServerError, "InternalError"), "response lost": dropResponse,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			b, s := double(t, s3blob.Config{})
+			b, s := newTestStore(t, s3blob.Config{})
 			b.faults = append(b.faults, fault)
 			if err := s.Put(t.Context(), blob, []byte("whole"), time.Now().Add(time.Hour)); err != nil || b.calls != 2 {
 				t.Errorf("put: got %v after %d calls, want success after 2", err, b.calls)
@@ -138,19 +138,19 @@ func TestCallsAreRepeatedWhereTheResponseDidNotCome(t *testing.T) {
 	}
 }
 
-func TestAResponseThatBreaksOffIsReadAgain(t *testing.T) {
+func TestGetRetriesTruncatedResponse(t *testing.T) {
 	t.Parallel()
-	b, s := double(t, s3blob.Config{})
+	b, s := newTestStore(t, s3blob.Config{})
 	if err := s.Put(t.Context(), blob, []byte("whole"), time.Now().Add(time.Hour)); err != nil {
 		t.Fatal(err)
 	}
-	b.faults = append(b.faults, cut)
+	b.faults = append(b.faults, truncateResponse)
 	if got, err := s.Get(t.Context(), blob); err != nil || string(got) != "whole" {
 		t.Errorf("got %q, %v, want the whole blob", got, err)
 	}
 }
 
-func TestErrorsSayWhatToDo(t *testing.T) {
+func TestS3ErrorCodesMapToSentinelErrors(t *testing.T) {
 	t.Parallel()
 	for code, c := range map[string]struct {
 		status int
@@ -163,7 +163,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 	} {
 		t.Run(code, func(t *testing.T) {
 			t.Parallel()
-			b, s := double(t, s3blob.Config{})
+			b, s := newTestStore(t, s3blob.Config{})
 			b.faults = append(b.faults, responds(c.status, code), responds(c.status, code))
 			_, err := s.Get(t.Context(), blob)
 			if !errors.Is(err, c.want) || errors.Is(err, results.ErrNoBlob) != (code == "NoSuchKey") {
@@ -173,9 +173,9 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 	}
 }
 
-func TestWhatIsKeptForeverIsUnderAPrefixOfItsOwn(t *testing.T) {
+func TestPermanentBlobsUseSeparatePrefix(t *testing.T) {
 	t.Parallel()
-	b, s := double(t, s3blob.Config{Prefix: "app/results/", KMSKey: "alias/results"})
+	b, s := newTestStore(t, s3blob.Config{Prefix: "app/results/", KMSKey: "alias/results"})
 	err := errors.Join(s.Put(t.Context(), blob, nil, time.Now()), s.Put(t.Context(), blob, nil, time.Time{}))
 	if err != nil {
 		t.Fatal(err)
@@ -193,11 +193,11 @@ func TestWhatIsKeptForeverIsUnderAPrefixOfItsOwn(t *testing.T) {
 	}
 }
 
-func TestAServerThatDoesNotRespondIsGivenUp(t *testing.T) {
+func TestGetTimesOutOnUnresponsiveServer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, err := s3blob.New(s3.New(s3.Options{
-			Region: "us-east-1", BaseEndpoint: aws.String("http://s3.invalid"), HTTPClient: silent{},
+			Region: "us-east-1", BaseEndpoint: aws.String("http://s3.invalid"), HTTPClient: hangingClient{},
 		}), "results", s3blob.Config{})
 		if err != nil {
 			t.Fatal(err)
@@ -213,14 +213,14 @@ func TestAServerThatDoesNotRespondIsGivenUp(t *testing.T) {
 	})
 }
 
-type silent struct{}
+type hangingClient struct{}
 
-func (silent) Do(r *http.Request) (*http.Response, error) {
+func (hangingClient) Do(r *http.Request) (*http.Response, error) {
 	<-r.Context().Done()
 	return nil, r.Context().Err()
 }
 
-func TestNewNamesAllProblems(t *testing.T) {
+func TestNewReportsAllConfigErrors(t *testing.T) {
 	t.Parallel()
 	_, err := s3blob.New(nil, "", s3blob.Config{Window: -1, Prefix: "/x"})
 	if err == nil {
@@ -233,10 +233,10 @@ func TestNewNamesAllProblems(t *testing.T) {
 	}
 }
 
-func TestEveryCallNamesTheBucketsOwner(t *testing.T) {
+func TestEveryCallSendsExpectedBucketOwner(t *testing.T) {
 	t.Parallel()
 	const owner = "123456789012"
-	b, s := double(t, s3blob.Config{Owner: owner})
+	b, s := newTestStore(t, s3blob.Config{Owner: owner})
 	for name, call := range map[string]func() error{
 		"Put":   func() error { return s.Put(t.Context(), blob, nil, time.Time{}) },
 		"Get":   func() error { _, err := s.Get(t.Context(), blob); return err },
@@ -255,8 +255,8 @@ func TestEveryCallNamesTheBucketsOwner(t *testing.T) {
 	}
 }
 
-func TestBucket(t *testing.T) {
-	b := &bucketDouble{objects: map[string][]byte{}}
+func TestBucketConfiguresClientFromEnvironment(t *testing.T) {
+	b := &fakeBucket{objects: map[string][]byte{}}
 	server := httptest.NewServer(b)
 	defer server.Close()
 	basetest.SetIsolatedAWSEnv(t, map[string]string{
@@ -280,7 +280,7 @@ func TestBucket(t *testing.T) {
 }
 
 // Problems with the environment or the bucket must be reported at startup, with advice on how to fix them.
-func TestBucketSaysWhatIsMissing(t *testing.T) {
+func TestBucketReportsSetupProblemsAtStartup(t *testing.T) {
 	local := map[string]string{
 		"AWS_ENDPOINT_URL": "http://127.0.0.1:1", "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
 	}
@@ -306,7 +306,7 @@ func TestBucketSaysWhatIsMissing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			basetest.SetIsolatedAWSEnv(t, c.env)
 			if c.fault != nil {
-				b := &bucketDouble{faults: []func(http.ResponseWriter, func()){c.fault}}
+				b := &fakeBucket{faults: []func(http.ResponseWriter, func()){c.fault}}
 				server := httptest.NewServer(b)
 				defer server.Close()
 				t.Setenv("AWS_ENDPOINT_URL", server.URL)

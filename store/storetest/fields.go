@@ -22,7 +22,7 @@ func fieldRoundTripRules() []storeRule {
 			"times", "Records round-trip exactly: times to the millisecond, in UTC; ExpiresAt in whole seconds.",
 			testTimesRoundTrip,
 		},
-		{"text", "Records round-trip exactly: strings may hold any bytes.", testTextsRoundTrip},
+		{"text", "Records round-trip exactly: strings may hold any bytes.", testStringsRoundTrip},
 		{"steps", "Records round-trip exactly: any number of steps, including none, in order.", testStepsRoundTrip},
 	}
 }
@@ -112,10 +112,10 @@ func testTimesRoundTrip(p *ruleTester) {
 	}
 }
 
-// edgeCaseTexts returns strings that an encoding, collation or text column might alter, or that a column limited in
+// edgeCaseStrings returns strings that an encoding, collation or text column might alter, or that a column limited in
 // characters or bytes might truncate. A reason can be up to 200 bytes long, and step names and content types have no
 // length limit.
-func edgeCaseTexts() []string {
+func edgeCaseStrings() []string {
 	return []string{
 		strings.Repeat("é", 200), strings.Repeat("0123456789abcdef", 64),
 		"é", "e\u0301", "日本語", "\U0001F600", "\ufffd", "\ufeff", "\u2028", "a\x00b", "\x00", " blanks ",
@@ -124,9 +124,9 @@ func edgeCaseTexts() []string {
 	}
 }
 
-func testTextsRoundTrip(p *ruleTester) {
+func testStringsRoundTrip(p *ruleTester) {
 	hs := p.openStoreHandles(2)
-	odd := edgeCaseTexts()
+	odd := edgeCaseStrings()
 	for i, s := range odd {
 		all := p.filledRecord("", func(n int) string { return odd[(i+n)%len(odd)] + strconv.Itoa(n) })
 		all.Lease.Fence = 0 // large numbers are tested by a separate rule

@@ -39,18 +39,18 @@ func (f awsCallFault) String() string {
 // ratePerThousand returns the fault's frequency per thousand calls.
 func (f awsCallFault) ratePerThousand() int { return [callFaults]int{0, 10, 4, 4, 2, 20, 10}[f] }
 
-// lateness is the delay of a late call. It exceeds a worker's call timeout.
-const lateness = callTimeout + time.Second
+// lateCallDelay is the delay of a late call. It exceeds a worker's call timeout.
+const lateCallDelay = callTimeout + time.Second
 
-// slowness is the delay of a slow call. The worker still gets its response.
-const slowness = 300 * time.Millisecond
+// slowCallDelay is the delay of a slow call. The worker still gets its response.
+const slowCallDelay = 300 * time.Millisecond
 
 // An awsProxy is an HTTP proxy that injects faults into calls to SQS or DynamoDB.
 type awsProxy struct {
-	target       string // URL
-	throttleCode string // the service's error code for throttling
-	client       *http.Client
-	calm         atomic.Bool // set to stop injecting faults
+	target         string // URL
+	throttleCode   string // the service's error code for throttling
+	client         *http.Client
+	faultsDisabled atomic.Bool // set to stop injecting faults
 
 	mu     sync.Mutex
 	rng    *rand.Rand
@@ -65,7 +65,7 @@ func newAWSProxy(target, throttleCode string, rng *rand.Rand) *awsProxy {
 func (p *awsProxy) pickFault() awsCallFault {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.calm.Load() {
+	if p.faultsDisabled.Load() {
 		p.counts[noFault]++
 		return noFault
 	}
@@ -103,9 +103,9 @@ func (p *awsProxy) respond(w http.ResponseWriter, r *http.Request, body []byte, 
 		_, _ = w.Write(rejection)
 		return
 	case late:
-		sleep(lateness)
+		sleep(lateCallDelay)
 	case slow:
-		sleep(slowness)
+		sleep(slowCallDelay)
 	case noFault, dropped, cut, callFaults:
 	}
 	got, err := p.forward(r, body)

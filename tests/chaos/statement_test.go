@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-func TestTheBooksDecideTheVerdict(t *testing.T) {
+func TestStatementMismatchOrMissedBugFailsTheRun(t *testing.T) {
 	t.Parallel()
 	stray := fakebank.Receipt{ID: "pay_1", Payment: fakebank.Payment{
 		Key: "0b0e8f2c-1111-4222-8333-444455556666", Operation: "payout/k",
@@ -42,7 +42,7 @@ func TestTheBooksDecideTheVerdict(t *testing.T) {
 	}
 }
 
-func TestPaymentUnderTheRecordOfAnotherRouteIsADifference(t *testing.T) {
+func TestPaymentByTheWrongRouteIsADiscrepancy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, err := dedupe.NewClient(emptyTable(t), dedupe.Config{})

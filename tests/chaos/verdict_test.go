@@ -24,7 +24,7 @@ func refunds[V any](byID map[string]V) map[dedupe.Key]V {
 	return all
 }
 
-func TestJudgeFindsEachKindOfFault(t *testing.T) {
+func TestVerdictDetectsEachKindOfViolation(t *testing.T) {
 	t.Parallel()
 	made := map[string]expectedOperation{
 		"once": {}, "twice": {}, "never": {}, "open": {},
@@ -51,7 +51,7 @@ func TestJudgeFindsEachKindOfFault(t *testing.T) {
 	}
 }
 
-func TestJudgeCountsEachStep(t *testing.T) {
+func TestVerdictCountsEffectsPerStep(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		order expectedOperation
@@ -99,7 +99,7 @@ func TestJudgeCountsEachStep(t *testing.T) {
 
 // A refund and a charge share a key but have different amounts. Both records are completed, so only the journal can
 // reveal misrouting.
-func TestJudgeFindsAMessageThatTookTheWrongRoute(t *testing.T) {
+func TestVerdictDetectsMisroutedMessages(t *testing.T) {
 	t.Parallel()
 	refund, charge := parseOperationID("refund/k"), parseOperationID("charge/k")
 	orders := map[dedupe.Key]expectedOperation{refund: {amount: "1"}, charge: {amount: "2"}}

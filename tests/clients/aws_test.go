@@ -61,7 +61,7 @@ func TestAWSSDKPaysOnce(t *testing.T) {
 	}
 }
 
-func TestAWSDebugLogStopsNothing(t *testing.T) {
+func TestAWSDebugLoggingDoesNotBlockTheRequest(t *testing.T) {
 	t.Parallel()
 	b := newBank(t, 1, nil)
 	cfg := awsConfig(b)
@@ -69,7 +69,7 @@ func TestAWSDebugLogStopsNothing(t *testing.T) {
 	b.want(t, guarded(t, purge(cfg)), completed, 1)
 }
 
-func TestAWSInstanceCredentialsTakeSeveralRequests(t *testing.T) {
+func TestAWSInstanceCredentialRequestsAreNotBlocked(t *testing.T) {
 	t.Parallel()
 	const roles = "/latest/meta-data/iam/security-credentials/"
 	b := newBank(t, 1, nil)
@@ -94,7 +94,7 @@ const assumed = `<AssumeRoleResponse><AssumeRoleResult><Credentials>
 	<AccessKeyId>id</AccessKeyId><SecretAccessKey>secret</SecretAccessKey><SessionToken>token</SessionToken>
 	<Expiration>2999-01-01T00:00:00Z</Expiration></Credentials></AssumeRoleResult></AssumeRoleResponse>`
 
-func TestAWSCredentialsFromSTS(t *testing.T) {
+func TestSTSRequestNeedsReadOnlyIfItSharesTheHost(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		host     string

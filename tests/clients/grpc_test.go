@@ -69,7 +69,7 @@ func newGRPCBank(t *testing.T, afterPaying method, options ...grpc.DialOption) (
 	}
 }
 
-func TestGRPCStatusAfterAPaymentProvesNothing(t *testing.T) {
+func TestAmbiguousGRPCErrorLeavesOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	classifiers := map[string]func(error) error{
 		"Unavailable": dedupe.Unavailable, "NotCommitted": dedupe.NotCommitted, "Permanent": dedupe.Permanent,
@@ -103,7 +103,7 @@ func TestGRPCStatusAfterAPaymentProvesNothing(t *testing.T) {
 	}
 }
 
-func TestOnlyAGRPCServersRejectionCanDecline(t *testing.T) {
+func TestOnlyGRPCRejectionCodesCanFailPermanently(t *testing.T) {
 	t.Parallel()
 	rejections := map[codes.Code]bool{
 		codes.InvalidArgument: true, codes.NotFound: true, codes.AlreadyExists: true, codes.FailedPrecondition: true,
@@ -138,7 +138,7 @@ func TestGRPCRetryPolicyMustBeTurnedOff(t *testing.T) {
 }
 
 // claimonce reads an unexported field of connect-go's errors, so this test needs the real client.
-func TestOnlyAConnectServersRejectionCanDecline(t *testing.T) {
+func TestOnlyConnectServerRejectionsCanFailPermanently(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		protocol   connect.ClientOption

@@ -23,7 +23,7 @@ import (
 
 // net/http retries a request that has an idempotency key if a reused connection breaks. When a second idle connection
 // is available, the retry races with the cancellation that is meant to block it.
-func TestTransportPaysOnceWithAnIdleConnectionAtHand(t *testing.T) {
+func TestTransportRetryOnIdleConnectionIsBlocked(t *testing.T) {
 	t.Parallel()
 	for range 50 {
 		wantNoRetry(t, func() (*bank, call) {
@@ -43,7 +43,7 @@ func TestTransportPaysOnceWithAnIdleConnectionAtHand(t *testing.T) {
 	}
 }
 
-func TestRedirectToTheSameHostIsStopped(t *testing.T) {
+func TestRedirectToTheSameHostIsBlocked(t *testing.T) {
 	t.Parallel()
 	onBothProtocols(t, "307", func(t *testing.T, protocol int) {
 		wantNoRetry(t, func() (*bank, call) {
@@ -57,7 +57,7 @@ func TestRedirectToTheSameHostIsStopped(t *testing.T) {
 	})
 }
 
-func TestStoppedRetrySparesAnotherStepOnTheSameHTTP2Connection(t *testing.T) {
+func TestBlockedRetryDoesNotAffectOtherStepsOnHTTP2Connection(t *testing.T) {
 	t.Parallel()
 	b := newBank(t, 2, status(500))
 	arrived, stopped := make(chan struct{}), make(chan struct{})
@@ -102,7 +102,7 @@ func throughProxy(t *testing.T, b *bank) *http.Client {
 	return b.Client()
 }
 
-func TestProxyHidesNoHost(t *testing.T) {
+func TestRetriesAreDetectedPerTargetHostThroughAProxy(t *testing.T) {
 	t.Parallel()
 	for name, first := range map[string]http.HandlerFunc{
 		"a retry": status(500), "a retry in a new tunnel": status(500, "Connection", "close"),
@@ -130,7 +130,7 @@ func TestProxyHidesNoHost(t *testing.T) {
 
 // The HTTP/2 transport retries a request after any of these frames, and httptrace does not reveal which one caused the
 // retry.
-func TestHTTP2FramesMakeNoSecondRequest(t *testing.T) {
+func TestRetryAfterHTTP2ResetOrGoAwayIsBlocked(t *testing.T) {
 	t.Parallel()
 	for name, first := range map[string]func(*http2.Framer, uint32) error{
 		"PROTOCOL_ERROR": func(f *http2.Framer, id uint32) error { return f.WriteRSTStream(id, http2.ErrCodeProtocol) },
@@ -183,7 +183,7 @@ func (b *bank) serveFrames(c net.Conn, first func(*http2.Framer, uint32) error) 
 }
 
 // provider.Error needs the underlying transport error, so each SDK must preserve that error across its retries.
-func TestRefusedConnectionIsNoDoubt(t *testing.T) {
+func TestRefusedConnectionIsRetryable(t *testing.T) {
 	t.Parallel()
 	refuse := func(context.Context, string, string) (net.Conn, error) {
 		return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}

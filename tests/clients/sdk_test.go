@@ -69,7 +69,7 @@ func TestStripePaysOnce(t *testing.T) {
 }
 
 // stripe-go treats any JSON object that arrives with status 200 as a successful refund.
-func TestStatusPageBehindARedirectIsNoStripeRefund(t *testing.T) {
+func TestStripeRedirectToStatusPageLeavesOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	onBothProtocols(t, "302", func(t *testing.T, protocol int) {
 		page := newBank(t, protocol, respond(`{"status": "maintenance"}`))
@@ -86,7 +86,7 @@ func TestStatusPageBehindARedirectIsNoStripeRefund(t *testing.T) {
 
 // docs/providers.md recommends a CheckRedirect that returns a custom error. If it returned http.ErrUseLastResponse,
 // stripe-go would report the redirect as a success.
-func TestRejectedRedirectIsNoStripeRefund(t *testing.T) {
+func TestRejectedStripeRedirectLeavesOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	b := newBank(t, 1, status(302, "Location", "/maintenance"))
 	rejecting := b.Client()
@@ -103,7 +103,7 @@ func TestRejectedRedirectIsNoStripeRefund(t *testing.T) {
 }
 
 // docs/providers.md recommends fetching the x/oauth2 token explicitly, as this test does.
-func TestFailedOAuthLoginProvesThatNothingWasSent(t *testing.T) {
+func TestFailedOAuthLoginLeavesOperationRetryable(t *testing.T) {
 	t.Parallel()
 	b := newBank(t, 1, nil)
 	b.routes.HandleFunc("/wrong-secret", status(401))
@@ -138,7 +138,7 @@ func TestFailedOAuthLoginProvesThatNothingWasSent(t *testing.T) {
 }
 
 // An x/oauth2 client fetches tokens with the context that it was created with, not with the request's context.
-func TestOAuthTokenFromTheProvidersHost(t *testing.T) {
+func TestOAuthLoginOnProviderHostBlocksPaymentWithStepContext(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		madeWith func(step context.Context) context.Context
@@ -163,7 +163,7 @@ func TestOAuthTokenFromTheProvidersHost(t *testing.T) {
 
 // Unless AuthStyle is set, x/oauth2 sends the client secret in a header first and, if that fails, retries with the
 // secret in the form body.
-func TestOAuthProbesItsStyleAtAnotherHost(t *testing.T) {
+func TestOAuthStyleDetectionIsBlockedUnlessReadOnly(t *testing.T) {
 	t.Parallel()
 	same := func(step context.Context) context.Context { return step }
 	for name, c := range map[string]struct {
@@ -249,7 +249,7 @@ func TestDigestChallengeMustBeFetchedWithReadOnly(t *testing.T) {
 
 // These are known gaps in the protection against hidden HTTP retries. If you close one that docs/providers.md
 // describes, update the guide.
-func TestWhatIsNotProtected(t *testing.T) {
+func TestRequestsThatBypassRetryGuardPayTwice(t *testing.T) {
 	t.Parallel()
 	for name, contextOf := range map[string]func(step context.Context) context.Context{
 		"unrelated context": func(context.Context) context.Context { return t.Context() },

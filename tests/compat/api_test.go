@@ -63,7 +63,7 @@ func isPromised(folder, comment, name string) bool {
 		!exceptedName.MatchString(folder+": "+name)
 }
 
-func TestPromisedAPI(t *testing.T) {
+func TestPromisedAPIMatchesGoldenFile(t *testing.T) {
 	t.Parallel()
 	var got []string
 	packages := publicPackages(t)
@@ -104,7 +104,7 @@ func TestPromisedAPI(t *testing.T) {
 	}
 }
 
-func TestPromisedNamesNeedOnlyPromisedTypes(t *testing.T) {
+func TestPromisedAPIUsesOnlyPromisedTypes(t *testing.T) {
 	t.Parallel()
 	list, err := os.ReadFile("api.txt")
 	if err != nil {

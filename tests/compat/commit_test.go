@@ -48,7 +48,7 @@ func (c commit) resume(metadata string) (delivered []int64, due map[int64]time.T
 }
 
 // If a later version misread an unfinished record as finished, the record would be lost.
-func TestCommitsOfVersion01AreRead(t *testing.T) {
+func TestVersion01CommitMetadataIsReadable(t *testing.T) {
 	t.Parallel()
 	for _, c := range read[[]commit](t, "commits.json") {
 		delivered, due := c.resume(c.Metadata)
@@ -83,7 +83,7 @@ func TestCommitsAreWrittenAsInVersion01(t *testing.T) {
 }
 
 // After a rollback, a worker may find metadata in a newer format, in which the same bytes could mean something else.
-func TestCommitOfAnUnknownVersionSkipsAndDelaysNothing(t *testing.T) {
+func TestCommitMetadataWithUnknownVersionIsIgnored(t *testing.T) {
 	t.Parallel()
 	for _, c := range read[[]commit](t, "commits.json") {
 		for _, version := range []string{"claimonce2.", "claimonce10.", ""} {

@@ -52,7 +52,7 @@ type delivery struct {
 }
 
 // If one of these ids changes, a duplicate that arrives after an upgrade runs again, or is rejected as key reuse.
-func TestDeliveriesOfVersion01KeepTheirIDs(t *testing.T) {
+func TestDerivedIDsMatchVersion01(t *testing.T) {
 	t.Parallel()
 	for _, d := range slices.Concat(read[[]delivery](t, "deliveries.json"), read[[]delivery](t, "dead-letters.json")) {
 		t.Run(d.Name, func(t *testing.T) {
@@ -124,7 +124,7 @@ func (d *delivery) viaHTTP(t *testing.T) {
 			},
 		}[d.Settings],
 	})
-	need(t, err)
+	noError(t, err)
 	h := e.Once("payout", dedupe.SameKey(time.Hour), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, err := d.pay(r.Context(), idemhttp.Operation(r))
 		fmt.Fprint(w, err)
@@ -142,7 +142,7 @@ func (d *delivery) viaHTTP(t *testing.T) {
 
 func (d *delivery) open(t *testing.T) (*dedupe.Client, dedupe.Key) {
 	client, err := dedupe.NewClient(d.records, d.client())
-	need(t, err)
+	noError(t, err)
 	return client, dedupe.Key{Tenant: d.Headers["Tenant"], Operation: "payout", ID: d.Headers["Idempotency-Key"]}
 }
 
@@ -165,12 +165,12 @@ func (d *delivery) viaProducer(t *testing.T) {
 		func(e store.Precondition, next store.Record) (store.Record, error) {
 			return d.records.CompareAndSwap(t.Context(), key, e, next)
 		})
-	need(t, cmp.Or(err, outbox.Flush(t.Context(), client, key)))
+	noError(t, cmp.Or(err, outbox.Flush(t.Context(), client, key)))
 }
 
 func (d *delivery) viaRecord(t *testing.T) {
 	var rec store.Record
-	need(t, json.Unmarshal([]byte(d.Body), &rec))
+	noError(t, json.Unmarshal([]byte(d.Body), &rec))
 	d.got = rec.DownstreamKeys("pay")
 }
 
@@ -182,7 +182,7 @@ func (d *delivery) viaSQS(t *testing.T) {
 	urls, attributes := map[string]string{}, map[string]types.MessageAttributeValue{}
 	for _, name := range []string{"work", "dead"} {
 		out, err := client.CreateQueue(t.Context(), &awssqs.CreateQueueInput{QueueName: &name})
-		need(t, err)
+		noError(t, err)
 		urls[name] = *out.QueueUrl
 	}
 	for name, value := range d.Headers {
@@ -190,12 +190,12 @@ func (d *delivery) viaSQS(t *testing.T) {
 	}
 	_, err := client.SendMessage(t.Context(),
 		&awssqs.SendMessageInput{QueueUrl: new(urls[d.To]), MessageBody: &d.Body, MessageAttributes: attributes})
-	need(t, err)
+	noError(t, err)
 	dead, err := sqs.New(client, urls["dead"], sqs.Config{})
-	need(t, err)
+	noError(t, err)
 	envelope := map[string]sqs.Envelope{"SNS": sqs.SNS, "EventBridge": sqs.EventBridge, "S3": sqs.S3}[d.Settings]
 	work, err := sqs.New(client, urls["work"], sqs.Config{DeadLetterURL: urls["dead"], Envelope: envelope})
-	need(t, err)
+	noError(t, err)
 	d.redrive(t, dead, dead.Redrive, urls["work"])
 	d.consume(t, work)
 }
@@ -204,17 +204,17 @@ func (d *delivery) viaKafka(t *testing.T) {
 	var network kfake.VirtualNetwork
 	broker, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9092), kfake.ListenFn(network.Listen),
 		kfake.SeedTopics(1, "work", "dead", "retry"))
-	need(t, err)
+	noError(t, err)
 	defer broker.Close()
 	brokers, options := broker.ListenAddrs(), []kgo.Opt{kgo.Dialer(network.DialContext), kgo.DisableClientMetrics()}
 	client, err := kgo.NewClient(append(options, kgo.SeedBrokers(brokers...))...)
-	need(t, err)
+	noError(t, err)
 	defer client.Close()
 	r := &kgo.Record{Topic: d.To, Key: []byte("account-17"), Value: []byte(d.Body)}
 	for _, name := range slices.Sorted(maps.Keys(d.Headers)) {
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: name, Value: []byte(d.Headers[name])})
 	}
-	need(t, client.ProduceSync(t.Context(), r).FirstErr())
+	noError(t, client.ProduceSync(t.Context(), r).FirstErr())
 	cfg := kafka.Config{Brokers: brokers, Options: options, Group: "tool", DeadLetter: "retry", Order: kafka.OrderNone}
 	cfg.Logger = d.client().Logger
 	dead := kafka.Topic("dead", cfg)
@@ -228,12 +228,12 @@ func (d *delivery) viaKafka(t *testing.T) {
 func (d *delivery) redrive(
 	t *testing.T, dead queue.Source, send func(context.Context, *queue.Message, string) error, to string,
 ) {
-	defer func() { need(t, dead.Close(t.Context())) }()
+	defer func() { noError(t, dead.Close(t.Context())) }()
 	if d.To != "dead" {
 		return
 	}
 	deadLetters, err := dead.Receive(t.Context(), 1)
-	need(t, err)
+	noError(t, err)
 	for _, m := range deadLetters {
 		id := dlqmeta.ParseIdentity(m.Identity)
 		sealed := id.MatchesLastRun(store.Record{Lease: store.Lease{Owner: d.Owner}})
@@ -287,5 +287,5 @@ func (d *delivery) consume(t *testing.T, source queue.Source) {
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	defer time.AfterFunc(20*time.Second, stop).Stop()
-	need(t, consumer.Run(ctx, cfg))
+	noError(t, consumer.Run(ctx, cfg))
 }

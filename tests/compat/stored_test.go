@@ -34,7 +34,7 @@ import (
 )
 
 // In the pinned data, version 0.1 stored a sealed result in a blob and left two sealed outbox messages unsent.
-func TestSealedBodiesOfVersion01Open(t *testing.T) {
+func TestBodiesSealedByVersion01AreReadable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		pinned := read[struct {
@@ -54,9 +54,9 @@ func TestSealedBodiesOfVersion01Open(t *testing.T) {
 			}),
 		})
 		key := dedupe.Key{Tenant: "acme", Operation: "payout", ID: "sealed"}
-		need(t, outbox.Flush(t.Context(), client, key))
+		noError(t, outbox.Flush(t.Context(), client, key))
 		rec, err := engine.FromClient(client).Load(t.Context(), key)
-		need(t, err)
+		noError(t, err)
 		res, err := engine.FromClient(client).ReplayResult(t.Context(), rec)
 		got = append(got, fmt.Sprintf("result: %d bytes, %.20s", len(res.Body), res.Body))
 		if err != nil || !slices.Equal(got, pinned.Want) {
@@ -67,15 +67,15 @@ func TestSealedBodiesOfVersion01Open(t *testing.T) {
 
 // The first pinned entry sets every field, the second marks a gap in the audit trail, and the third records the
 // termination of a different operation.
-func TestAuditEntriesOfVersion01AreFound(t *testing.T) {
+func TestVersion01AuditEntriesCanBeQueried(t *testing.T) {
 	t.Parallel()
 	ctx, lines := t.Context(), strings.Split(string(file(t, "audit.jsonl")), "\n")
 	server, client := newDynamo()
 	_, err := dynamoaudit.Setup(ctx, client, "audit")
-	need(t, err)
+	noError(t, err)
 	put(t, server, "audit", read[[]json.RawMessage](t, "audit-dynamo.json"))
 	table, err := dynamoaudit.New(client, "audit", dynamoaudit.Config{})
-	need(t, err)
+	noError(t, err)
 	want := func(lines ...string) func([]audit.Entry, error) {
 		list := "[" + strings.Join(lines, ",") + "]"
 		return func(entries []audit.Entry, err error) {
@@ -99,19 +99,19 @@ func TestShippedMigrationsNeverChange(t *testing.T) {
 	t.Parallel()
 	for table, files := range map[string]fs.FS{"records": postgres.Migrations(), "audit": pgaudit.Migrations()} {
 		pins, err := filepath.Glob("v*/migrations/" + table + "/*")
-		need(t, err)
+		noError(t, err)
 		var pinned []string
 		for _, pin := range pins {
 			name := filepath.Base(pin)
 			pinned = append(pinned, name)
 			want, err := os.ReadFile(pin)
-			need(t, err)
+			noError(t, err)
 			if got, err := fs.ReadFile(files, name); err != nil || !bytes.Equal(got, want) {
 				t.Errorf("%s differs from %s (%v): revert the change and add a new migration", name, pin, err)
 			}
 		}
 		shipped, err := fs.Glob(files, "*")
-		need(t, err)
+		noError(t, err)
 		for i, name := range shipped {
 			if number := fmt.Sprintf("%03d_", i+1); !strings.HasPrefix(name, number) {
 				t.Errorf("got %s, want a name that begins with %s", name, number)
@@ -124,7 +124,7 @@ func TestShippedMigrationsNeverChange(t *testing.T) {
 }
 
 // Version 0.1 completed the payout "done". The payout "half" timed out in its second step.
-func TestPayoutsOfVersion01GoOn(t *testing.T) {
+func TestVersion01PayoutsAreReplayedOrResumed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		pinned := read[struct {
@@ -174,12 +174,12 @@ func newClient(t *testing.T, items []json.RawMessage, cfg dedupe.Config) *dedupe
 	t.Helper()
 	server, client := newDynamo()
 	_, err := dynamo.Setup(t.Context(), client, "records")
-	need(t, err)
+	noError(t, err)
 	put(t, server, "records", items)
 	records, err := dynamo.New(client, "records", dynamo.Config{})
-	need(t, err)
+	noError(t, err)
 	deduper, err := dedupe.NewClient(records, cfg)
-	need(t, err)
+	noError(t, err)
 	return deduper
 }
 
@@ -200,17 +200,17 @@ func put(t *testing.T, server *awstest.Server, table string, items []json.RawMes
 func file(t *testing.T, name string) []byte {
 	t.Helper()
 	data, err := os.ReadFile("v0.1/" + name)
-	need(t, err)
+	noError(t, err)
 	return data
 }
 
 func read[T any](t *testing.T, name string) (v T) {
 	t.Helper()
-	need(t, json.Unmarshal(file(t, name), &v))
+	noError(t, json.Unmarshal(file(t, name), &v))
 	return v
 }
 
-func need(t *testing.T, err error) {
+func noError(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

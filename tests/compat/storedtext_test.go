@@ -22,12 +22,12 @@ import (
 )
 
 // If a default group changes, an upgraded reconciler skips the unknown outcomes left by the previous version.
-func TestReconcileGroupsOfVersion01StayTheSame(t *testing.T) {
+func TestDefaultReconcileGroupsMatchVersion01(t *testing.T) {
 	t.Parallel()
 	var noTenant consumer.TenantSource
 	ofQueue := func(region, url string) string {
 		source, err := sqs.New(awssqs.New(awssqs.Options{Region: region}), url, sqs.Config{})
-		need(t, err)
+		noError(t, err)
 		return defaultReconcileGroup(t, source, noTenant)
 	}
 	ofTopic := func(tenant consumer.TenantSource) string {
@@ -55,14 +55,14 @@ func defaultReconcileGroup(t *testing.T, source queue.Source, tenant consumer.Te
 		Source: source, Store: memstore.New(), Tenant: tenant, Operation: "refund", Recovery: dedupe.AtLeastOnce(),
 		Handler: consumer.Job(func(context.Context, any) error { return nil }), Logger: slog.New(slog.DiscardHandler),
 	})
-	need(t, err)
-	need(t, source.Close(t.Context()))
+	noError(t, err)
+	noError(t, source.Close(t.Context()))
 	return engine.FromClient(c.Dedupe()).Config().ReconcileGroup
 }
 
 // During a deploy, two versions read each other's records, so the current version must both write and recognize the
 // markers of version 0.1.
-func TestMarkersOfVersion01StayTheSame(t *testing.T) {
+func TestStoredMarkersMatchVersion01(t *testing.T) {
 	t.Parallel()
 	pinned := read[struct{ DecodeError, UnverifiedOperator string }](t, "markers.json")
 

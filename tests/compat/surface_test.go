@@ -12,7 +12,7 @@ import (
 )
 
 // Users cannot look up the documentation of an internal or unexported type, so they cannot see its fields and methods.
-func TestPublicDeclarationsNameNothingHidden(t *testing.T) {
+func TestPublicAPIExposesNoInternalOrUnexportedNames(t *testing.T) {
 	t.Parallel()
 	for folder, p := range publicPackages(t) {
 		for _, leak := range hiddenNames(t, p.sources) {
@@ -62,7 +62,7 @@ func hiddenNames(t *testing.T, sources []string) (found []string) {
 		}
 	}
 	for _, file := range files {
-		s := search{internal: internalImports(file), unexported: unexported}
+		s := hiddenNameFinder{internal: internalImports(file), unexported: unexported}
 		for _, spec := range typeSpecs(file) {
 			s.embeddedInterfaces(spec)
 		}
@@ -100,15 +100,15 @@ func internalImports(file *ast.File) map[string]bool {
 	return internal
 }
 
-// A search collects the hidden names of one file.
-type search struct {
+// A hiddenNameFinder collects the hidden names of one file.
+type hiddenNameFinder struct {
 	internal, unexported map[string]bool
 	found                []string
 }
 
 // embeddedInterfaces checks the interfaces that an exported interface embeds. It must run before [ast.FileExports],
 // which removes the unexported ones even though their methods remain public.
-func (s *search) embeddedInterfaces(spec *ast.TypeSpec) {
+func (s *hiddenNameFinder) embeddedInterfaces(spec *ast.TypeSpec) {
 	declared, ok := spec.Type.(*ast.InterfaceType)
 	if !ok || !spec.Name.IsExported() {
 		return
@@ -120,7 +120,7 @@ func (s *search) embeddedInterfaces(spec *ast.TypeSpec) {
 	}
 }
 
-func (s *search) visit(node ast.Node) (descend bool) {
+func (s *hiddenNameFinder) visit(node ast.Node) (descend bool) {
 	switch n := node.(type) {
 	case *ast.BlockStmt:
 		return false

@@ -13,7 +13,7 @@ import (
 
 // The subtests share one deployment because terraform apply takes minutes while the provider waits for AWS to become
 // consistent.
-func TestModuleDeploysAndItsPoliciesHold(t *testing.T) {
+func TestModuleDeploysWithWorkingIAMPolicies(t *testing.T) {
 	d := newDeployment(t)
 	out := d.terraform(t, "apply", "-auto-approve")
 	if _, warning, found := bytes.Cut(out, []byte("Warning:")); found {

@@ -79,7 +79,7 @@ func (d *deployment) worker(t *testing.T, operation, queue string) {
 
 func (d *deployment) awaitRecord(t *testing.T, key dedupe.Key, text string) {
 	t.Helper()
-	until(t, key.ID+" with "+text, func() bool {
+	waitUntil(t, key.ID+" with "+text, func() bool {
 		out, _ := d.command(t.Context(), "viewer", d.cli,
 			"inspect", "--json", "-o", key.Operation, "-t", key.Tenant, key.ID)
 		return strings.Contains(string(out), text)
@@ -93,7 +93,7 @@ func (d *deployment) awaitScan(t *testing.T, user string) {
 	// The startup check also scans once, so wait for an additional scan.
 	scans := func() int { return len(d.logged("allowed " + user + " dynamodb:Scan")) }
 	before := scans()
-	until(t, "a scan by "+user, func() bool { return scans() > before })
+	waitUntil(t, "a scan by "+user, func() bool { return scans() > before })
 }
 
 // reconciler checks that a standalone reconciler resolves an unknown outcome left by a service that has no reconciler.

@@ -8,7 +8,7 @@ import (
 
 // CI verifies the lists of known differences against the emulators, so a warning in tests/README.md that appears in
 // none of those lists is out of date.
-func TestEmulatorsWarningsAreKnownToCI(t *testing.T) {
+func TestEmulatorWarningsMatchKnownDifferences(t *testing.T) {
 	t.Parallel()
 	warnings := regexp.MustCompile("(?m)^\\| (\\w+) \\| .+ \\| (`.+`) \\|$").
 		FindAllStringSubmatch(read(t, "../README.md"), -1)

@@ -138,7 +138,7 @@ func (b *busyBank) Refund(ctx context.Context, _ string, _ shopOrder) (string, e
 		consumer.MessageFromContext(ctx).Topic)
 }
 
-func TestTopicPicksTheRouteAndTopicsOfOneRouteShareTheirKeys(t *testing.T) {
+func TestRoutingByTopicDeduplicatesWithinEachRoute(t *testing.T) {
 	t.Parallel()
 	onCluster(t, func(t *testing.T, k *cluster) {
 		for _, topic := range []string{"orders.eu", "orders.us", "returns"} {
@@ -162,8 +162,8 @@ func (k *cluster) Delete(_ context.Context, customer string) error {
 	return k.note("delete " + customer)
 }
 
-// produceTwoLives produces an update followed by a tombstone, twice, for the same customer.
-func (k *cluster) produceTwoLives() {
+// produceSaveDeleteTwice produces an update followed by a tombstone, twice, for the same customer.
+func (k *cluster) produceSaveDeleteTwice() {
 	for _, id := range []string{"change-1", "change-2"} {
 		k.produce("customers", id, []byte("{}"))
 		k.produce("customers", "", nil)
@@ -193,7 +193,7 @@ func TestTombstoneIsDeadLetteredWithAdvice(t *testing.T) {
 func TestSkippedTombstoneLeavesNoDeadLetter(t *testing.T) {
 	t.Parallel()
 	onCluster(t, func(t *testing.T, k *cluster) {
-		k.produceTwoLives()
+		k.produceSaveDeleteTwice()
 		k.cfg.SkipTombstones = true
 		if dead := k.work(k.saver()); len(dead) > 0 {
 			t.Errorf("got dead letters %q, want none", dead)
@@ -224,19 +224,19 @@ func saveOrDelete(customers *cluster) consumer.Config {
 	return cfg
 }
 
-func TestEachTombstoneIsHandledInItsOrder(t *testing.T) {
+func TestTombstonesAreHandledInOrder(t *testing.T) {
 	t.Parallel()
 	onCluster(t, func(_ *testing.T, k *cluster) {
-		k.produceTwoLives()
+		k.produceSaveDeleteTwice()
 		k.work(saveOrDelete(k))
 		k.wantEffects("save", "delete ann", "save", "delete ann")
 	})
 }
 
-// silentWrapper wraps a source and hides its capabilities.
-type silentWrapper struct{ queue.Source }
+// opaqueSource wraps a source and hides its capabilities.
+type opaqueSource struct{ queue.Source }
 
-func (silentWrapper) Describe() queue.Capabilities { return queue.Capabilities{} }
+func (opaqueSource) Describe() queue.Capabilities { return queue.Capabilities{} }
 
 func TestMessageIDAsKeyIsRejectedOnKafka(t *testing.T) {
 	t.Parallel()
@@ -250,7 +250,7 @@ func TestMessageIDAsKeyIsRejectedOnKafka(t *testing.T) {
 			"per route": {Routes: []consumer.Route{{Key: id, Operation: "save", Handler: save, Recovery: recovery}}},
 		} {
 			cfg.Store = memstore.New()
-			for _, cfg.Source = range []queue.Source{topic, struct{ queue.Source }{topic}, silentWrapper{topic}} {
+			for _, cfg.Source = range []queue.Source{topic, struct{ queue.Source }{topic}, opaqueSource{topic}} {
 				if _, err := consumer.New(cfg); !strings.Contains(fmt.Sprint(err), "keys.md#messages-without-a-key") {
 					t.Errorf("%s, %T: got %v, want an error that suggests a usable key", name, cfg.Source, err)
 				}
@@ -259,7 +259,7 @@ func TestMessageIDAsKeyIsRejectedOnKafka(t *testing.T) {
 	})
 }
 
-func TestWorkerSharesAGroupWithARangeReaderOfAnotherTopic(t *testing.T) {
+func TestWorkerCanShareGroupWithConsumerUsingRangeBalancer(t *testing.T) {
 	t.Parallel()
 	onCluster(t, func(t *testing.T, k *cluster) {
 		brokers, options := k.cfg.Brokers, k.cfg.Options

@@ -31,7 +31,7 @@ func wantLastReason(t *testing.T, cfg consumer.Config, want string, messages ...
 	}
 }
 
-func TestResendWithAnotherEventIDIsADuplicateOnlyIfThatFieldIsVolatile(t *testing.T) {
+func TestResendWithNewEventIDIsDuplicateOnlyIfFieldIsVolatile(t *testing.T) {
 	t.Parallel()
 	first := consumertest.Message("", `{"event_id": "e-1", "order_id": "17", "address": "1 Elm St"}`)
 	resent := consumertest.Message("", `{"event_id": "e-2", "order_id": "17", "address": "1 Elm St"}`)
@@ -49,7 +49,7 @@ func TestResendWithAnotherEventIDIsADuplicateOnlyIfThatFieldIsVolatile(t *testin
 	}
 }
 
-func TestEachTenantHasItsOwnOrder17(t *testing.T) {
+func TestSameKeyRunsOncePerTenant(t *testing.T) {
 	t.Parallel()
 	parcels := 0
 	cfg := shippingJob(&parcels)

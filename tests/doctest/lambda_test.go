@@ -66,7 +66,7 @@ func refundInAGoroutine(cfg *consumer.Config, bank *frozenBank) {
 
 func refundDirectly(cfg *consumer.Config, bank *frozenBank) { cfg.Handler = consumer.Call(bank.Refund) }
 
-func TestRequestThatOutlastsItsStep(t *testing.T) {
+func TestRequestPaysTwiceOnlyIfItOutlivesItsStep(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		setHandler                func(*consumer.Config, *frozenBank)

@@ -51,7 +51,7 @@ func TestBasicKafkaConsumerSkipsADuplicateAndNeedsAKey(t *testing.T) {
 	})
 }
 
-func TestKafkaPositionAsKeyRunsEachRecordThatIsSent(t *testing.T) {
+func TestKafkaOffsetAsKeyDoesNotDeduplicateResends(t *testing.T) {
 	t.Parallel()
 	onCluster(t, func(t *testing.T, k *cluster) {
 		k.produce("orders.eu", "", []byte("{}"))
@@ -83,7 +83,7 @@ func refundThatSendsAReceipt(bank *keyLog, receiptQueueURL string) consumer.Conf
 	return cfg
 }
 
-func TestReceiptOfARefundIsSentAfterEveryCrash(t *testing.T) {
+func TestRefundReceiptIsSentDespiteAnyCrash(t *testing.T) {
 	t.Parallel()
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
 		bank := &keyLog{}

@@ -61,7 +61,7 @@ func TestRelaySendsTheMessageThatTheJobCouldNotSend(t *testing.T) {
 	})
 }
 
-func TestProducersKeyFindsTheStatusAndStopsAResend(t *testing.T) {
+func TestProducerKeyAllowsStatusLookupAndDeduplicatesResend(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, job := t.Context(), newNightlyJob(t)
@@ -139,7 +139,7 @@ func paydayKey(seller string, payday time.Time) dedupe.Key {
 	return key
 }
 
-func TestPaydayInTheKeyPaysEachDayOnce(t *testing.T) {
+func TestDateInKeyAllowsOnePayoutPerDay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		job, today := newNightlyJob(t), time.Now()

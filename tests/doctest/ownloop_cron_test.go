@@ -80,14 +80,14 @@ func (b *interestBank) PayInterest(_ context.Context, key, account string, _ tim
 	return b.execute(key)
 }
 
-// killable is one process's view of the store. Once killed is set, all writes fail, as if the process had died.
-type killable struct {
+// killableStore is one process's view of the store. Once killed is set, all writes fail, as if the process had died.
+type killableStore struct {
 	store.Store
 
 	killed atomic.Bool
 }
 
-func (k *killable) CompareAndSwap(
+func (k *killableStore) CompareAndSwap(
 	ctx context.Context, key store.Key, e store.Precondition, next store.Record,
 ) (store.Record, error) {
 	if k.killed.Load() {
@@ -114,7 +114,7 @@ func TestRestartedCronJobPaysEachAccountOnce(t *testing.T) {
 	for _, arrives := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			table, day := memstore.New(), time.Now()
-			first := &killable{Store: table}
+			first := &killableStore{Store: table}
 			bank := &interestBank{before: func(string) error {
 				first.killed.Store(true)
 				if !arrives {
@@ -139,7 +139,7 @@ func TestRestartedCronJobPaysEachAccountOnce(t *testing.T) {
 	}
 }
 
-func TestCronJobFailsUnlessAllArePaid(t *testing.T) {
+func TestCronJobFailsUnlessAllAccountsArePaid(t *testing.T) {
 	t.Parallel()
 	for want, response := range map[string]error{
 		"still pending": dedupe.NotCommitted(errors.New("busy")),

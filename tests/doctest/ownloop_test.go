@@ -94,7 +94,7 @@ func TestOwnLoopPaysAtMostOnce(t *testing.T) {
 	}
 }
 
-func TestOwnLoopKeepsTheKeysOfTenantsApart(t *testing.T) {
+func TestOwnLoopScopesKeysByTenant(t *testing.T) {
 	t.Parallel()
 	const refundID = "refund-17"
 	client, runs := emptyClient(t), 0

@@ -37,7 +37,7 @@ func TestEachGoBlockIsCompiled(t *testing.T) {
 }
 
 // The tests in tests/compat/languages run the scripts that the guide quotes.
-func TestProducersInOtherLanguagesAreTheTestedOnes(t *testing.T) {
+func TestPythonAndNodeSamplesMatchTestedScripts(t *testing.T) {
 	t.Parallel()
 	page := read(t, "../../docs/keys.md")
 	for language, file := range map[string]string{"python": "refund.py", "js": "refund.mjs"} {
@@ -49,7 +49,7 @@ func TestProducersInOtherLanguagesAreTheTestedOnes(t *testing.T) {
 }
 
 // The docs cite tests as evidence for their statements, so every cited test must exist.
-func TestTestsThatPagesNameAreThere(t *testing.T) {
+func TestEveryTestCitedInDocsExists(t *testing.T) {
 	t.Parallel()
 	there, named := tests(t), regexp.MustCompile("`(Test[A-Z]\\w+)`")
 	for _, page := range find(t, ".md") {

@@ -93,7 +93,7 @@ func TestRefundAndItsRowAgreeUnderEachRecovery(t *testing.T) {
 	t.Parallel()
 	pool := newWallet(t).pool
 	pgtest.MustExec(t, pool, `CREATE TABLE refunds AS SELECT 'order-17' AS id, 'open' AS state`)
-	everyRecoveryAndCrash(t, func(t *testing.T, w *consumertest.Worker, r recoveryName) {
+	forEachRecoveryAndCrash(t, func(t *testing.T, w *consumertest.Worker, r recoveryName) {
 		pgtest.MustExec(t, pool, `UPDATE refunds SET state = 'open'`)
 		bank := r.newBank()
 		cfg := refundRowWorker(pool, bank)
@@ -105,7 +105,7 @@ func TestRefundAndItsRowAgreeUnderEachRecovery(t *testing.T) {
 	})
 }
 
-func TestADeclineIsNotedInItsRow(t *testing.T) {
+func TestDeclineIsRecordedInRefundRow(t *testing.T) {
 	t.Parallel()
 	pool := newWallet(t).pool
 	var states []string

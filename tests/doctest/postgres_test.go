@@ -137,7 +137,7 @@ func bookAndSend(ctx context.Context, op *dedupe.Operation, e Entry) (int64, err
 	})
 }
 
-func TestOnlyTheAttemptThatCommitsBooksAndSends(t *testing.T) {
+func TestOnlyCommittedAttemptWritesEntryAndSendsMessage(t *testing.T) {
 	t.Parallel()
 	w := newWallet(t)
 	w.withdrawAfterACrash(bookAndSend)
@@ -184,7 +184,7 @@ func bookIfCovered(ctx context.Context, op *dedupe.Operation, e Entry) (int64, e
 	})
 }
 
-func TestWithdrawalsBookDebitAndSendOnceAfterEveryCrash(t *testing.T) {
+func TestWithdrawalTakesEffectOnceDespiteAnyCrash(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	pool := testDatabase(t)

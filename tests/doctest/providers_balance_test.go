@@ -23,7 +23,7 @@ func classifyLowBalance(r provider.Response) provider.Classification {
 	return func(err error) error { return dedupe.RetryAfter(dedupe.RetryWithNewKey(err), 90*time.Minute) }
 }
 
-func TestPaymentOutlastsAWeekendWithoutFundsAtABankThatReplaysDeclines(t *testing.T) {
+func TestLowBalanceDeclineIsRetriedWithNewKeysUntilTopUp(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	decline := provider.Response{Status: http.StatusPaymentRequired, Body: []byte(`{"code":"BALANCE_TOO_LOW"}`)}

@@ -110,21 +110,21 @@ func paysAndFailsOnce(w http.ResponseWriter, n int32) {
 	paysAlways(w, n)
 }
 
-func endOfRefund(t *testing.T, refund func(context.Context, string, Refund) (string, error)) consumertest.Status {
+func refundFinalStatus(t *testing.T, refund func(context.Context, string, Refund) (string, error)) consumertest.Status {
 	t.Helper()
 	cfg := consumer.Config{Operation: "refund", Handler: consumer.Call(refund), Recovery: dedupe.AtMostOnce()}
 	return consumertest.New(t).Run(cfg, refundMessage)
 }
 
-func TestRetryOfTheClientIsBlocked(t *testing.T) {
+func TestHTTPClientRetryIsBlocked(t *testing.T) {
 	t.Parallel()
 	bank, paid := serveBank(t, paysAndFailsOnce)
-	if end := endOfRefund(t, bank.Refund); end != consumertest.Unknown || paid.Load() != 1 {
+	if end := refundFinalStatus(t, bank.Refund); end != consumertest.Unknown || paid.Load() != 1 {
 		t.Errorf("got %s with %d refunds, want unknown with 1", end, paid.Load())
 	}
 }
 
-func TestMaintenancePageIsNoRefund(t *testing.T) {
+func TestMaintenancePageIsNotMistakenForARefund(t *testing.T) {
 	t.Parallel()
 	elsewhere, _ := serveBank(t, paysAlways)
 	for name, gateway := range map[string]func(http.ResponseWriter, int32){
@@ -135,13 +135,13 @@ func TestMaintenancePageIsNoRefund(t *testing.T) {
 		},
 	} {
 		bank, _ := serveBank(t, gateway)
-		if end := endOfRefund(t, bank.Refund); end != consumertest.Unknown {
+		if end := refundFinalStatus(t, bank.Refund); end != consumertest.Unknown {
 			t.Errorf("%s: got %s, want unknown", name, end)
 		}
 	}
 }
 
-func TestClassifierOverrulesTheStatus(t *testing.T) {
+func TestClassifierOverridesHTTPStatus(t *testing.T) {
 	t.Parallel()
 	for code, c := range map[string]struct {
 		status int
@@ -154,16 +154,16 @@ func TestClassifierOverrulesTheStatus(t *testing.T) {
 			w.WriteHeader(c.status)
 			_, _ = fmt.Fprintf(w, `{"id":"re_1","code":%q}`, code)
 		})
-		if end := endOfRefund(t, bank.Refund); end != c.want {
+		if end := refundFinalStatus(t, bank.Refund); end != c.want {
 			t.Errorf("%s: got %s, want %s", code, end, c.want)
 		}
 	}
 }
 
-func TestDeadlineOnTheRequestPaysOnce(t *testing.T) {
+func TestRequestWithDeadlinePaysOnce(t *testing.T) {
 	t.Parallel()
 	bank, paid := serveBank(t, paysAlways)
-	end := endOfRefund(t, func(ctx context.Context, downstreamKey string, r Refund) (string, error) {
+	end := refundFinalStatus(t, func(ctx context.Context, downstreamKey string, r Refund) (string, error) {
 		ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 		defer cancel()
 		return bank.Refund(ctx, downstreamKey, r)
@@ -188,7 +188,7 @@ func TestReadOnlyLoginDoesNotBlockTheRefund(t *testing.T) {
 		return "token", resp.Body.Close()
 	}
 	pay := func(ctx context.Context, _, key string) (string, error) { return bank.Refund(ctx, key, Refund{}) }
-	end := endOfRefund(t, func(ctx context.Context, downstreamKey string, _ Refund) (string, error) {
+	end := refundFinalStatus(t, func(ctx context.Context, downstreamKey string, _ Refund) (string, error) {
 		token, err := login(provider.ReadOnly(ctx))
 		if err != nil {
 			return "", dedupe.Unavailable(dedupe.NotCommitted(err)) // The payment was not yet requested.
@@ -202,7 +202,7 @@ func TestReadOnlyLoginDoesNotBlockTheRefund(t *testing.T) {
 
 // Outside a step, the default net/http client would either pay twice at these providers or report a refused connection
 // after the payment was made.
-func TestAdviceOnRefusedConnectionsNeverPaysTwice(t *testing.T) {
+func TestConnectionErrorIsRetryableOnlyIfNothingWasSent(t *testing.T) {
 	t.Parallel()
 	for name, afterPaying := range map[string]func(net.Listener, http.ResponseWriter, *http.Request){
 		"drops the connection": func(net.Listener, http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },

@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-func TestReadmeReconcilerPaysOnce(t *testing.T) {
+func TestLookupPaysOnceWhenProviderNeverResponds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		provider := &silentProvider{paid: map[string]string{}}

@@ -56,7 +56,7 @@ func (r recoveryName) wantOnce(t *testing.T, status consumertest.Status, counts 
 	}
 }
 
-func everyRecoveryAndCrash(t *testing.T, test func(*testing.T, *consumertest.Worker, recoveryName)) {
+func forEachRecoveryAndCrash(t *testing.T, test func(*testing.T, *consumertest.Worker, recoveryName)) {
 	t.Helper()
 	for _, r := range []recoveryName{underSameKey, underLookup, underVoid, underAtMostOnce} {
 		t.Run(string(r), func(t *testing.T) {
@@ -67,9 +67,9 @@ func everyRecoveryAndCrash(t *testing.T, test func(*testing.T, *consumertest.Wor
 
 func TestReadmeWorkerPaysOnceUnderEachRecovery(t *testing.T) {
 	t.Parallel()
-	everyRecoveryAndCrash(t, func(t *testing.T, w *consumertest.Worker, r recoveryName) {
+	forEachRecoveryAndCrash(t, func(t *testing.T, w *consumertest.Worker, r recoveryName) {
 		bank := r.newBank()
-		cfg := oneCall(bank)
+		cfg := oneCallConfig(bank)
 		cfg.Recovery = r.forStep("refund", bank)
 		status := w.Run(cfg, refundMessage)
 		r.wantOnce(t, status, len(bank.keys))
@@ -79,7 +79,7 @@ func TestReadmeWorkerPaysOnceUnderEachRecovery(t *testing.T) {
 func TestBankClientPaysOnceUnderEachRecovery(t *testing.T) {
 	basetest.SkipUnlessLong(t)
 	t.Parallel()
-	everyRecoveryAndCrash(t, func(t *testing.T, w *consumertest.Worker, r recoveryName) {
+	forEachRecoveryAndCrash(t, func(t *testing.T, w *consumertest.Worker, r recoveryName) {
 		bank, client := r.newBank(), NewBankClient("http://bank.invalid")
 		client.HTTP.Transport = bankTransport{bank}
 		cfg := consumer.Config{
@@ -111,7 +111,7 @@ func TestLowBalanceIsPaidOnceOrDeadLetteredUnderEachRecovery(t *testing.T) {
 	basetest.SkipUnlessLong(t)
 	t.Parallel()
 	decline := provider.Response{Status: http.StatusPaymentRequired, Body: []byte(`{"code":"BALANCE_TOO_LOW"}`)}
-	everyRecoveryAndCrash(t, func(t *testing.T, w *consumertest.Worker, r recoveryName) {
+	forEachRecoveryAndCrash(t, func(t *testing.T, w *consumertest.Worker, r recoveryName) {
 		bank, declinedKey := r.newBank(), ""
 		pay := func(_ context.Context, key string, _ Refund) (string, error) {
 			if declinedKey == "" || bank.honorsKeys && key == declinedKey {
@@ -141,7 +141,7 @@ func TestSplitOrderPaysEachLineOnceAfterEveryCrash(t *testing.T) {
 			return nil
 		}
 		w.Run(splitWorker(sendLine), consumertest.Message("order-17", orderOf(want...)))
-		bank := &sellers{}
+		bank := &lineItemBank{}
 		status := w.Run(lineWorker(bank), sent...)
 		if status != consumertest.Completed || !slices.Equal(bank.paid, want) {
 			t.Errorf("got %s after paying %v, want completed and %v", status, bank.paid, want)

@@ -83,7 +83,7 @@ func workerWithLookup(bank *fakeBank) consumer.Config {
 	return cfg
 }
 
-func TestLookupThatReturnsItsErrorPaysOnce(t *testing.T) {
+func TestRefundIsPaidOnceDespiteFailedLookup(t *testing.T) {
 	t.Parallel()
 	bank := bankThatLosesAResponse()
 	bank.searchFails = 1

@@ -163,7 +163,7 @@ func TestWrappedErrorsSkipOrDelayARetry(t *testing.T) {
 	}
 }
 
-func TestJobThatGivesUpNotifiesOnceAndStopsItsDuplicate(t *testing.T) {
+func TestGiveUpNotifiesOnceAndBlocksDuplicates(t *testing.T) {
 	t.Parallel()
 	for reason, failure := range map[string]error{
 		deadletter.GivenUp: dedupe.Permanent(errNoSuchMailbox), deadletter.Terminated: errMailTimeout,

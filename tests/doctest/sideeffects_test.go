@@ -25,14 +25,14 @@ func TestSameKeyIsSafeOnlyIfEveryProviderHonorsKeys(t *testing.T) {
 	mostBookings := 0
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
 		bank, accounting := underSameKey.newBank(), underSameKey.newBank()
-		cfg := grown(bank, accounting)
+		cfg := twoStepConfig(bank, accounting)
 		cfg.Recovery = dedupe.SameKey(24 * time.Hour)
 		status := w.Run(cfg, refundMessage)
 		underSameKey.wantOnce(t, status, len(bank.keys), len(accounting.keys))
 	})
 	consumertest.EveryCrash(t, func(_ *testing.T, w *consumertest.Worker) {
 		accounting := &keyLog{}
-		cfg := grown(underSameKey.newBank(), accounting)
+		cfg := twoStepConfig(underSameKey.newBank(), accounting)
 		cfg.Recovery = dedupe.SameKey(24 * time.Hour)
 		w.Run(cfg, refundMessage)
 		mostBookings = max(mostBookings, len(accounting.keys))
@@ -48,7 +48,7 @@ func TestLookupAndAtMostOnceProtectMixedProviders(t *testing.T) {
 	for _, r := range []recoveryName{underLookup, underAtMostOnce} {
 		consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
 			bank, accounting := underSameKey.newBank(), &keyLog{}
-			cfg := grown(bank, accounting)
+			cfg := twoStepConfig(bank, accounting)
 			cfg.Recovery = dedupe.AtMostOnce()
 			if r == underLookup {
 				cfg.Recovery = reconcile.Lookup(maxLatency,
@@ -93,7 +93,7 @@ func TestReceiptWorkerNeedsItsOwnNameAndRecovery(t *testing.T) {
 func TestDynamoTxAfterAPaymentWritesOnceUnderEachRecovery(t *testing.T) {
 	basetest.SkipUnlessLong(t)
 	t.Parallel()
-	everyRecoveryAndCrash(t, func(t *testing.T, w *consumertest.Worker, r recoveryName) {
+	forEachRecoveryAndCrash(t, func(t *testing.T, w *consumertest.Worker, r recoveryName) {
 		db, bank := newNightlyJob(t), r.newBank()
 		cfg := consumer.Config{Operation: "payout", Store: db.records, Recovery: r.forStep("pay", bank)}
 		cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ Refund) (string, error) {

@@ -66,7 +66,7 @@ func chargeUnlessCanceled(orders, bank *cancelableOrder) consumer.Config {
 // if the duplicate was dead-lettered, and the duplicate's status otherwise.
 func (o *cancelableOrder) run(w *consumertest.Worker, recovery string) string {
 	cfg := chargeUnlessCanceled(o, o)
-	cfg.Recovery = recoveryOfSteps(recovery, reconcile.Lookup(maxLatency, o.Find))
+	cfg.Recovery = recoveryByName(recovery, reconcile.Lookup(maxLatency, o.Find))
 	o.honorsKeys = recovery == "SameKey"
 	m := consumertest.Message("order-17", Purchase{OrderID: "17"})
 	w.Run(cfg, m, m)
@@ -81,8 +81,8 @@ func (o *cancelableOrder) run(w *consumertest.Worker, recovery string) string {
 	return "charged"
 }
 
-// recoveryOfSteps returns the recovery with the given name.
-func recoveryOfSteps(name string, lookup dedupe.Recovery) dedupe.Recovery {
+// recoveryByName returns the recovery with the given name.
+func recoveryByName(name string, lookup dedupe.Recovery) dedupe.Recovery {
 	return map[string]dedupe.Recovery{
 		"SameKey": dedupe.SameKey(time.Hour), "Lookup": lookup, "AtMostOnce": dedupe.AtMostOnce(),
 	}[name]

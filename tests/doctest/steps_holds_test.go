@@ -52,7 +52,7 @@ func (p *heldPayout) handle(ctx context.Context, op *dedupe.Operation, _ Refund)
 	return id, err
 }
 
-func TestHoldStaysAfterATransferTimesOut(t *testing.T) {
+func TestHoldIsNotReleasedAfterTransferTimeout(t *testing.T) {
 	t.Parallel()
 	p := &heldPayout{transfers: keyLog{loses: 1}}
 	end := consumertest.New(t).Run(p.config(), refundMessage)
@@ -100,7 +100,7 @@ func TestSecondOperationCapturesAHoldOnce(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			captures, w, createdAt := &keyLog{}, consumertest.New(t), time.Now()
-			cfg := oneCall(captures)
+			cfg := oneCallConfig(captures)
 			cfg.Operation = "end-hold"
 			cfg.Tenant = consumer.TenantAttribute("Tenant")
 			w.Run(cfg, endHoldMessage(createdAt))

@@ -36,16 +36,16 @@ func orderOf(ids ...string) (order Order) {
 	return order
 }
 
-// sellers is a fake bank that records the order lines it pays. It rejects the first request for the line whose ID
+// lineItemBank is a fake bank that records the order lines it pays. It rejects the first request for the line whose ID
 // matches the busy field.
-type sellers struct {
+type lineItemBank struct {
 	keyLog
 
 	paid []string
 	busy string
 }
 
-func (s *sellers) Pay(_ context.Context, key string, line Line) (string, error) {
+func (s *lineItemBank) Pay(_ context.Context, key string, line Line) (string, error) {
 	if line.ID == s.busy {
 		s.busy = ""
 		return "", dedupe.NotCommitted(errors.New("busy"))
@@ -55,12 +55,12 @@ func (s *sellers) Pay(_ context.Context, key string, line Line) (string, error) 
 }
 
 // UnpaidLines is a query whose result changes between attempts.
-func (s *sellers) UnpaidLines(order Order) []Line {
+func (s *lineItemBank) UnpaidLines(order Order) []Line {
 	return slices.DeleteFunc(slices.Clone(order.Lines), func(l Line) bool { return slices.Contains(s.paid, l.ID) })
 }
 
 // orderWorker configures a worker that pays the order lines returned by linesOf.
-func orderWorker(bank *sellers, linesOf func(Order) []Line) consumer.Config {
+func orderWorker(bank *lineItemBank, linesOf func(Order) []Line) consumer.Config {
 	cfg := consumer.Config{Operation: "pay-order"}
 	cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, order Order) (string, error) {
 		order.Lines = linesOf(order)
@@ -81,10 +81,10 @@ func orderWorker(bank *sellers, linesOf func(Order) []Line) consumer.Config {
 func allLines(order Order) []Line { return order.Lines }
 
 // This test runs a real worker, because consumertest would report the expected rejection as a test failure.
-func TestIterationsNamedByIDRejectAChangedList(t *testing.T) {
+func TestStepLoopRejectsListThatChangesBetweenAttempts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		bank, q := &sellers{busy: "bob"}, memqueue.New(memqueue.Config{})
+		bank, q := &lineItemBank{busy: "bob"}, memqueue.New(memqueue.Config{})
 		q.Send(memqueue.Message{
 			Attributes: map[string]string{"Idempotency-Key": "order-17"},
 			Body:       []byte(`{"lines": [{"id": "ann"}, {"id": "bob"}]}`),
@@ -104,11 +104,11 @@ func TestIterationsNamedByIDRejectAChangedList(t *testing.T) {
 	})
 }
 
-func TestIterationsFromTheMessagePayEachLineOnce(t *testing.T) {
+func TestStepLoopOverMessageLinesPaysEachLineOnce(t *testing.T) {
 	t.Parallel()
 	want := []string{"ann", "bob", "cy"}
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
-		bank := &sellers{busy: "bob"}
+		bank := &lineItemBank{busy: "bob"}
 		end := w.Run(orderWorker(bank, allLines), consumertest.Message("order-17", orderOf(want...)))
 		if end != consumertest.Completed || !slices.Equal(bank.paid, want) {
 			t.Errorf("got %s after paying %v, want completed and %v", end, bank.paid, want)
@@ -130,7 +130,7 @@ func splitWorker(sendLine func(context.Context, Line) error) consumer.Config {
 	return cfg
 }
 
-func lineWorker(bank *sellers) consumer.Config {
+func lineWorker(bank *lineItemBank) consumer.Config {
 	cfg := consumer.Config{Operation: "pay-line"}
 	cfg.Key = consumer.KeyField("/order", "/id")
 	cfg.CreatedAt = consumer.CreatedAtField("/created")
@@ -153,7 +153,7 @@ func TestLongOrderThatIsSplitTwicePaysEachLineOnce(t *testing.T) {
 		}
 		return nil
 	}
-	bank, w := &sellers{}, consumertest.New(t)
+	bank, w := &lineItemBank{}, consumertest.New(t)
 	w.Run(splitWorker(sendLine), consumertest.Message("order-17", orderOf(want...)))
 	end := w.Run(lineWorker(bank), sent...)
 	if end != consumertest.Completed || len(sent) != 75 || !slices.Equal(bank.paid, want) {

@@ -91,7 +91,7 @@ func (p *twoStepPayouts) wantListed(t *testing.T, want int) {
 }
 
 // The operation that should settle or release the hold runs out of attempts before it reaches its first step.
-func TestHoldThatNobodyHasEndedStaysListed(t *testing.T) {
+func TestUnsettledHoldStaysOnAttentionList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newTwoStepPayouts(nil)
@@ -106,7 +106,7 @@ func TestHoldThatNobodyHasEndedStaysListed(t *testing.T) {
 	})
 }
 
-func TestPartialPayoutGoesOnAfterTheWindow(t *testing.T) {
+func TestPartialPayoutResumesAfterWindowExpires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newTwoStepPayouts(dedupe.NotCommitted(errors.New("409")))
@@ -128,7 +128,7 @@ func TestPartialPayoutGoesOnAfterTheWindow(t *testing.T) {
 
 // A deploy changes the body type, so the message of a partially completed payout no longer decodes. The dead letter
 // must mention the completed step, so that an operator doesn't resend the payout under a new key.
-func TestMalformedDeadLetterSaysThatThePayoutIsPartial(t *testing.T) {
+func TestMalformedDeadLetterReportsPartialPayout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newTwoStepPayouts(dedupe.Unavailable(errors.New("429")))
@@ -147,7 +147,7 @@ func TestMalformedDeadLetterSaysThatThePayoutIsPartial(t *testing.T) {
 	})
 }
 
-func TestOutageOfTheBankLeavesFewHolds(t *testing.T) {
+func TestMaxPartialLimitsHoldsDuringBankOutage(t *testing.T) {
 	t.Parallel()
 	for _, outage := range []time.Duration{time.Minute, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
@@ -169,7 +169,7 @@ func TestOutageOfTheBankLeavesFewHolds(t *testing.T) {
 
 // The handler must run again even if a lookup confirms its last step. If the lookup completed the operation by itself,
 // the handler's outbox message would never be sent.
-func TestCrashAfterTheLastStepLosesNoOutboxMessage(t *testing.T) {
+func TestOutboxMessageSurvivesCrashAfterLastStep(t *testing.T) {
 	t.Parallel()
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
 		transfers := map[string]int{}

@@ -94,7 +94,7 @@ func signUp(accounts *accountService, shop licenseSeller) consumer.Config {
 	return cfg
 }
 
-func TestSignUpAtTwoKindsOfProviderHasEachEffectOnce(t *testing.T) {
+func TestSignUpWithMixedProvidersAppliesEachEffectOnce(t *testing.T) {
 	t.Parallel()
 	for lost := range 2 {
 		consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
@@ -118,7 +118,7 @@ func TestDeclinedSignUpClosesItsAccountOnce(t *testing.T) {
 	}
 }
 
-func TestDeclineAfterNotFoundUndoesNothing(t *testing.T) {
+func TestDeclineAfterEmptyLookupDoesNotTriggerCompensation(t *testing.T) {
 	t.Parallel()
 	accounts := &accountService{}
 	end := consumertest.New(t).Run(signUp(accounts, &licenseShop{timeouts: 1, declines: true}), signUpMessage)
@@ -194,7 +194,7 @@ type signUpEffects struct{ opened, bought, closed int }
 func (s *rejectingShop) runSignUp(w *consumertest.Worker, recovery string) (consumertest.Status, signUpEffects) {
 	accounts := &accountService{}
 	cfg := signUp(accounts, s)
-	cfg.Recovery = recoveryOfSteps(recovery, cfg.Recovery)
+	cfg.Recovery = recoveryByName(recovery, cfg.Recovery)
 	s.honorsKeys = recovery == "SameKey"
 	end := w.Run(cfg, signUpMessage)
 	return end, signUpEffects{len(accounts.opened.keys), len(s.keys), len(accounts.closed.keys)}

@@ -52,7 +52,7 @@ func TestFailingReminderIsRetriedAndDeadLettered(t *testing.T) {
 	}
 }
 
-func TestNoCrashLosesAReminder(t *testing.T) {
+func TestReminderIsSentAfterAnyCrash(t *testing.T) {
 	t.Parallel()
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
 		sent := 0
@@ -75,7 +75,7 @@ func (g fakeGateway) Refund(ctx context.Context, downstreamKey string, r struct{
 	return "re_" + downstreamKey, nil
 }
 
-func TestNoCrashRefundsTwiceAtAGatewayWithKeys(t *testing.T) {
+func TestIdempotentGatewayRefundsOnceAfterAnyCrash(t *testing.T) {
 	t.Parallel()
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
 		gateway := fakeGateway{}

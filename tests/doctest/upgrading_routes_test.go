@@ -33,17 +33,17 @@ type shopJob struct {
 // A fleet is a set of workers that share a queue and a store. It also acts as their provider, which honors idempotency
 // keys.
 type fleet struct {
-	t       *testing.T
-	queue   *memqueue.Queue
-	records *memstore.Store
-	sent    []memqueue.Message
-	waits   atomic.Int32 // number of deliveries to a worker that had no matching route
+	t          *testing.T
+	queue      *memqueue.Queue
+	records    *memstore.Store
+	sent       []memqueue.Message
+	unroutable atomic.Int32 // number of deliveries to a worker that had no matching route
 
 	mu      sync.Mutex
 	effects map[string]map[string]bool // the keys that the provider has seen for each kind and id
 }
 
-func inFleet(t *testing.T, play func(*testing.T, *fleet)) {
+func withFleet(t *testing.T, play func(*testing.T, *fleet)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		play(t, &fleet{
@@ -83,7 +83,7 @@ func (f *fleet) start(cfg consumer.Config) *workertest.RunningWorker {
 	cfg.Backoff = time.Minute // Long enough that outcomes stay unknown across stages of the deploy.
 	cfg.Observe = func(_ context.Context, e consumer.Event) {
 		if e.InvalidReason == deadletter.UnknownOperation {
-			f.waits.Add(1)
+			f.unroutable.Add(1)
 		}
 	}
 	c, err := consumer.New(cfg)
@@ -147,10 +147,10 @@ func (f *fleet) roll(from, to consumer.Config, stage func()) (last *workertest.R
 	return last
 }
 
-func TestRollingDeployThatAddsOrRenamesATypeLosesAndRepeatsNothing(t *testing.T) {
+func TestRollingDeployThatAddsOrRenamesTypeRunsEachJobOnce(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ hadRoutes, rollsBack bool }{{false, false}, {true, false}, {true, true}} {
-		inFleet(t, func(t *testing.T, f *fleet) {
+		withFleet(t, func(t *testing.T, f *fleet) {
 			day := dedupe.SameKey(24 * time.Hour)
 			before := consumer.Config{Operation: "refund", Handler: consumer.Call(f.Refund), Recovery: day}
 			if c.hadRoutes {
@@ -182,15 +182,15 @@ func TestRollingDeployThatAddsOrRenamesATypeLosesAndRepeatsNothing(t *testing.T)
 			}
 			defer last.Stop()
 			f.wantEachOnce(2 * orders)
-			if f.waits.Load() == 0 {
+			if f.unroutable.Load() == 0 {
 				t.Error("the old worker never received a message of a new type")
 			}
 		})
 	}
 }
 
-// theSwitch returns the config from before the split into routes: a single handler that switches on the job type.
-func theSwitch(f *fleet) consumer.Config {
+// singleHandlerConfig returns the config from before the split into routes: a single handler that switches on the job type.
+func singleHandlerConfig(f *fleet) consumer.Config {
 	return consumer.Config{
 		Operation: "jobs", Recovery: dedupe.SameKey(24 * time.Hour),
 		Handler: consumer.Call(func(ctx context.Context, key string, j shopJob) (string, error) {
@@ -207,7 +207,7 @@ func theSwitch(f *fleet) consumer.Config {
 var cutover = time.Date(2027, time.March, 1, 0, 0, 0, 0, time.UTC)
 
 func splitAtTheCutover(f *fleet) (cfg consumer.Config) {
-	bank, mailer, old := f, f, theSwitch(f)
+	bank, mailer, old := f, f, singleHandlerConfig(f)
 	cfg.RoutingKey = consumer.KeyFunc(func(_ context.Context, m *queue.Message) (name string, ignore bool, err error) {
 		var job struct {
 			Type      string    `json:"type"`
@@ -240,15 +240,15 @@ func (f *fleet) sendJobs(created time.Time) {
 // deployBeforeTheCutover rolls from the single-handler worker to the given config, while sending jobs that either
 // predate the cutover or have no creation time.
 func (f *fleet) deployBeforeTheCutover(to consumer.Config) *workertest.RunningWorker {
-	return f.roll(theSwitch(f), to, func() {
+	return f.roll(singleHandlerConfig(f), to, func() {
 		f.sendJobs(time.Time{})
 		f.sendJobs(cutover.Add(-time.Second))
 	})
 }
 
-func TestSplitAtACutoverRepeatsNothing(t *testing.T) {
+func TestSplittingIntoRoutesAtCutoverRunsEachJobOnce(t *testing.T) {
 	t.Parallel()
-	inFleet(t, func(_ *testing.T, f *fleet) {
+	withFleet(t, func(_ *testing.T, f *fleet) {
 		f.deployBeforeTheCutover(splitAtTheCutover(f)).Stop() // Until the cutover, a rollback is safe.
 		defer f.deployBeforeTheCutover(splitAtTheCutover(f)).Stop()
 		f.sendJobs(cutover)
@@ -262,9 +262,9 @@ func TestSplitAtACutoverRepeatsNothing(t *testing.T) {
 	})
 }
 
-func TestOldJobIsADeadLetterOnceTheSwitchIsRemoved(t *testing.T) {
+func TestOldJobIsDeadLetteredAfterLegacyRouteIsRemoved(t *testing.T) {
 	t.Parallel()
-	inFleet(t, func(t *testing.T, f *fleet) {
+	withFleet(t, func(t *testing.T, f *fleet) {
 		cfg := splitAtTheCutover(f)
 		last := f.deployBeforeTheCutover(cfg)
 		f.wantEachOnce(len(f.sent))

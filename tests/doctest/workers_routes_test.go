@@ -96,7 +96,7 @@ func skippingViews(shop *storefront) consumer.Config {
 	return cfg
 }
 
-func TestRoutesOfTheGuide(t *testing.T) {
+func TestDocumentedRoutesDispatchByMessageType(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		config      func(*storefront) consumer.Config
@@ -122,7 +122,7 @@ func TestRoutesOfTheGuide(t *testing.T) {
 	}
 }
 
-func TestRoutesOfTheGuideSurviveEveryCrash(t *testing.T) {
+func TestDocumentedRoutesSurviveEveryCrash(t *testing.T) {
 	t.Parallel()
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
 		shop := &storefront{}

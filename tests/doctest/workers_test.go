@@ -179,7 +179,7 @@ func TestTenantLimiterDelaysKeysBeyondTheBurst(t *testing.T) {
 	})
 }
 
-func TestLimiterInTheJobCapsItsCalls(t *testing.T) {
+func TestRateLimiterInHandlerCapsCallRate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		env := newBacklogEnv(jobLasting(0))

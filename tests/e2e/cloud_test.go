@@ -67,46 +67,46 @@ func newCloud(t *testing.T, server *awstest.Server, name string) *cloud {
 	return c
 }
 
-// plugged returns a copy of c that uses its own connection, along with that connection so that the test can cut it.
-func (c *cloud) plugged() (*cloud, *plug) {
-	p := &plug{base: c.server.Client(), cut: make(chan struct{})}
+// withBreakableConn returns a copy of c that uses its own connection, along with that connection so that the test can cut it.
+func (c *cloud) withBreakableConn() (*cloud, *breakableConn) {
+	p := &breakableConn{base: c.server.Client(), cut: make(chan struct{})}
 	own := *c
-	own.use(p)
+	own.useHTTPClient(p)
 	return &own, p
 }
 
-// use replaces the AWS clients with ones that send their requests through conn.
-func (c *cloud) use(conn aws.HTTPClient) {
+// useHTTPClient replaces the AWS clients with ones that send their requests through conn.
+func (c *cloud) useHTTPClient(conn aws.HTTPClient) {
 	c.cfg.HTTPClient = conn
 	c.sqs, c.dynamo = sqs.NewFromConfig(c.cfg), dynamodb.NewFromConfig(c.cfg)
 }
 
-// plug is an HTTP client that can be disconnected. While it is disconnected, all calls fail, including those in flight.
-type plug struct {
+// breakableConn is an HTTP client that can be disconnected. While it is disconnected, all calls fail, including those in flight.
+type breakableConn struct {
 	base *http.Client
 
 	mu  sync.Mutex
 	cut chan struct{} // closed while disconnected
 }
 
-func (p *plug) out() <-chan struct{} {
+func (p *breakableConn) disconnected() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.cut
 }
 
-func (p *plug) pull() { close(p.cut) }
+func (p *breakableConn) disconnect() { close(p.cut) }
 
-func (p *plug) put() {
+func (p *breakableConn) reconnect() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.cut = make(chan struct{})
 }
 
-func (p *plug) Do(r *http.Request) (*http.Response, error) {
+func (p *breakableConn) Do(r *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
-	out := p.out()
+	out := p.disconnected()
 	go func() {
 		select {
 		case <-out:
@@ -189,8 +189,8 @@ func (c *cloud) send(body string, attributes map[string]types.MessageAttributeVa
 	return *out.MessageId
 }
 
-// keyed sends a message with an idempotency key and returns its id. Extra attributes are given as name-value pairs.
-func (c *cloud) keyed(key, body string, pairs ...string) string {
+// sendKeyed sends a message with an idempotency key and returns its id. Extra attributes are given as name-value pairs.
+func (c *cloud) sendKeyed(key, body string, pairs ...string) string {
 	c.t.Helper()
 	attrs := map[string]types.MessageAttributeValue{}
 	for p := range slices.Chunk(append([]string{queue.DefaultKeyAttribute, key}, pairs...), 2) {
@@ -256,8 +256,8 @@ func (c *cloud) wantDead(reason, body string) awstest.Message {
 	return awstest.Message{}
 }
 
-// maxReceives sets maxReceiveCount in the queue's redrive policy.
-func (c *cloud) maxReceives(n int) {
+// setMaxReceives sets maxReceiveCount in the queue's redrive policy.
+func (c *cloud) setMaxReceives(n int) {
 	c.t.Helper()
 	policy, err := json.Marshal(map[string]any{"deadLetterTargetArn": c.arn(c.dead), "maxReceiveCount": n})
 	if err != nil {
@@ -273,6 +273,6 @@ func (c *cloud) maxReceives(n int) {
 
 func (c *cloud) sendMany(prefix string, n int) {
 	for i := range n {
-		c.keyed(fmt.Sprint(prefix, i), `{}`)
+		c.sendKeyed(fmt.Sprint(prefix, i), `{}`)
 	}
 }

@@ -15,15 +15,15 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// crashes is a set of operations whose worker is killed at one of three points: before the payment (ids starting with
+// crashScenario is a set of operations whose worker is killed at one of three points: before the payment (ids starting with
 // A), after the payment (B), or after a payment that the bank cannot report yet (C).
-type crashes struct {
+type crashScenario struct {
 	bank *bank
 	at   chan struct{}
 	n    int // number of operations per crash point
 }
 
-func (c *crashes) all(f func(id string, paid, known bool)) {
+func (c *crashScenario) all(f func(id string, paid, known bool)) {
 	for i := range c.n {
 		f(fmt.Sprint("A", i), false, true)
 		f(fmt.Sprint("B", i), true, true)
@@ -31,7 +31,7 @@ func (c *crashes) all(f func(id string, paid, known bool)) {
 	}
 }
 
-func (c *crashes) call(h *harness) func(context.Context, string, order) (string, error) {
+func (c *crashScenario) call(h *harness) func(context.Context, string, order) (string, error) {
 	return func(ctx context.Context, key string, _ order) (string, error) {
 		switch id := idOf(ctx); {
 		case h.RunCount(id) > 1:
@@ -44,13 +44,13 @@ func (c *crashes) call(h *harness) func(context.Context, string, order) (string,
 	}
 }
 
-// resolutions counts how many times the reconcilers resolved each key.
-type resolutions struct {
+// resolutionCounter counts how many times the reconcilers resolved each key.
+type resolutionCounter struct {
 	mu sync.Mutex
 	by map[string]int
 }
 
-func (r *resolutions) observe(_ context.Context, e reconcile.Event) {
+func (r *resolutionCounter) observe(_ context.Context, e reconcile.Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if e.Kind == reconcile.KindResolved {
@@ -58,7 +58,7 @@ func (r *resolutions) observe(_ context.Context, e reconcile.Event) {
 	}
 }
 
-func (r *resolutions) of(id string) int {
+func (r *resolutionCounter) of(id string) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.by[id]
@@ -68,12 +68,12 @@ func (r *resolutions) of(id string) int {
 // recover these records concurrently, and later recovery passes must not repeat any work.
 // Reported elsewhere: crashes before and after the effect left the same record.
 // https://github.com/zenml-io/zenml/issues/5255
-func TestCrashPointsInTheCloud(t *testing.T) {
+func TestConcurrentReconcilersResolveEachCrashPointOnce(t *testing.T) {
 	for _, voids := range []bool{false, true} {
 		t.Run(fmt.Sprintf("voids %v", voids), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
-				c := &crashes{bank: newBank(), at: make(chan struct{}), n: 5}
-				told := &resolutions{by: map[string]int{}}
+				c := &crashScenario{bank: newBank(), at: make(chan struct{}), n: 5}
+				told := &resolutionCounter{by: map[string]int{}}
 				h.Config.Workers = 3 * c.n
 				h.Config.Reconciler.Observe = told.observe
 				tuned := dedupetest.EngineTimeoutsOf(&h.Config.Dedupe)
@@ -85,13 +85,13 @@ func TestCrashPointsInTheCloud(t *testing.T) {
 					h.Config.Recovery = c.bank.voids(time.Minute)
 				}
 				h.cloud.server.Inject(awstest.Delay("GetItem", 0, 50*time.Millisecond))
-				c.bank.takes = time.Second // per downstream key; under Void, every lookup adds another key
+				c.bank.lookupLatency = time.Second // per downstream key; under Void, every lookup adds another key
 				h.SetCallHandler(c.call(h))
 				c.all(func(id string, _, known bool) {
-					h.cloud.keyed(id, `{"amount":1}`)
-					c.bank.silence(id, !known)
+					h.cloud.sendKeyed(id, `{"amount":1}`)
+					c.bank.setLookupFails(id, !known)
 				})
-				defer h.killed(c.at, 3*c.n, 5*time.Second)()
+				defer h.runAndKill(c.at, 3*c.n, 5*time.Second)()
 
 				c.recoverAll(t, h)
 				c.check(t, h, told)
@@ -105,7 +105,7 @@ func TestCrashPointsInTheCloud(t *testing.T) {
 					}
 				})
 
-				c.all(func(id string, _, _ bool) { c.bank.silence(id, false) })
+				c.all(func(id string, _, _ bool) { c.bank.setLookupFails(id, false) })
 				c.recoverAll(t, h)
 				c.all(func(id string, paid, _ bool) { h.cloud.wantState(keyOf(id), store.StateCompleted) })
 				c.all(func(id string, _, _ bool) { c.bank.wantEffects(t, id, 1) })
@@ -117,17 +117,17 @@ func TestCrashPointsInTheCloud(t *testing.T) {
 
 // recoverAll runs two workers concurrently, each with its own connection. Their reconcilers also discover records
 // through the attention list.
-func (c *crashes) recoverAll(t *testing.T, h *harness) {
+func (c *crashScenario) recoverAll(t *testing.T, h *harness) {
 	t.Helper()
-	one, _ := h.startPlugged()
-	two, _ := h.startPlugged()
+	one, _ := h.startDisconnectable()
+	two, _ := h.startDisconnectable()
 	elapse(20 * time.Minute)
 	one.Stop()
 	two.Stop()
 }
 
 // check verifies that unpaid operations ran again, paid ones did not, and unknown ones stay unknown.
-func (c *crashes) check(t *testing.T, h *harness, told *resolutions) {
+func (c *crashScenario) check(t *testing.T, h *harness, told *resolutionCounter) {
 	t.Helper()
 	c.all(func(id string, paid, known bool) {
 		state, runs, resolved := store.StateCompleted, 1, 1

@@ -18,7 +18,7 @@ import (
 
 // Ten messages arrive during a long poll, 200 ms after shutdown begins. The worker must return them to the queue
 // immediately, preserving their order and without creating records.
-func TestFIFOPollReturnsAfterTheStop(t *testing.T) {
+func TestFIFORequeuesMessagesReceivedDuringShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
 		h.cloud = newCloud(t, awstest.New(), "work")
@@ -30,11 +30,11 @@ func TestFIFOPollReturnsAfterTheStop(t *testing.T) {
 		elapse(200 * time.Millisecond)
 		var want []string
 		for i := range 5 {
-			h.cloud.toGroup("a", fmt.Sprint("a", i))
+			h.cloud.sendToGroup("a", fmt.Sprint("a", i))
 			want = append(want, fmt.Sprint("a", i))
 		}
 		for i := range 5 {
-			h.cloud.toGroup("b", fmt.Sprint("b", i))
+			h.cloud.sendToGroup("b", fmt.Sprint("b", i))
 		}
 		if err := <-w.Done; err != nil {
 			t.Fatal(err)
@@ -57,7 +57,7 @@ func TestFIFOPollReturnsAfterTheStop(t *testing.T) {
 // If a handler outlasts the drain timeout, its context is canceled, its claim is released according to the recovery
 // mode, and its message is requeued immediately. If the mode allows a retry, another worker runs the message within
 // seconds, ahead of the rest of its group.
-func TestFIFOStopWithoutTimeToFinish(t *testing.T) {
+func TestFIFOPreservesOrderWhenDrainTimesOut(t *testing.T) {
 	for _, c := range []struct {
 		mode  store.RecoveryMode
 		state store.State
@@ -79,7 +79,7 @@ func TestFIFOStopWithoutTimeToFinish(t *testing.T) {
 					}
 					return "done", err
 				}
-				h.cloud.toGroup("a", "a1", "a2")
+				h.cloud.sendToGroup("a", "a1", "a2")
 				w := h.StartWorker()
 				elapse(time.Second)
 				if took := w.Stop(); took > 2*time.Second {
@@ -105,7 +105,7 @@ func TestFIFOStopWithoutTimeToFinish(t *testing.T) {
 
 // When the first message in a group has an unknown outcome, DeadLetterUnknownInGroup determines whether the group waits
 // for that message or continues without it.
-func TestFIFOUnknownGroups(t *testing.T) {
+func TestFIFOUnknownOutcomeBlocksGroupUnlessDeadLettered(t *testing.T) {
 	for name, skip := range map[string]bool{"block": false, "skip": true} {
 		t.Run(name, func(t *testing.T) {
 			inFIFOCloud(t, func(t *testing.T, r *harness) {
@@ -116,9 +116,9 @@ func TestFIFOUnknownGroups(t *testing.T) {
 					}
 					return "done", nil
 				}
-				die(t, r, "b1")
-				r.cloud.toGroup("a", "a1", "a2")
-				r.cloud.toGroup("b", "b1", "b2") // b1 becomes unknown through an expired lease, not an error.
+				claimAndCrash(t, r, "b1")
+				r.cloud.sendToGroup("a", "a1", "a2")
+				r.cloud.sendToGroup("b", "b1", "b2") // b1 becomes unknown through an expired lease, not an error.
 				w := r.StartWorker()
 				elapse(5 * time.Minute)
 				for _, id := range []string{"a1", "b1"} {

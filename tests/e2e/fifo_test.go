@@ -52,16 +52,16 @@ func (c *cloud) useFIFO(visibility string, maxReceives int) {
 	})
 }
 
-// toGroup sends one message per key to a FIFO group, in order. Each message gets a unique deduplication id.
-func (c *cloud) toGroup(group string, keys ...string) (ids []string) {
+// sendToGroup sends one message per key to a FIFO group, in order. Each message gets a unique deduplication id.
+func (c *cloud) sendToGroup(group string, keys ...string) (ids []string) {
 	c.t.Helper()
 	for _, key := range keys {
-		ids = append(ids, c.deduplicated(group, key, rand.Text()))
+		ids = append(ids, c.sendWithDedupID(group, key, rand.Text()))
 	}
 	return ids
 }
 
-func (c *cloud) deduplicated(group, key, id string) string {
+func (c *cloud) sendWithDedupID(group, key, id string) string {
 	c.t.Helper()
 	out, err := c.sqs.SendMessage(c.t.Context(), &sqs.SendMessageInput{
 		QueueUrl: &c.queue, MessageBody: aws.String(`{"amount":1}`),
@@ -74,8 +74,8 @@ func (c *cloud) deduplicated(group, key, id string) string {
 	return *out.MessageId
 }
 
-// extensionsFail makes every 30-second visibility extension fail. Nacks still succeed.
-func (c *cloud) extensionsFail() (remove func()) {
+// failExtensions makes every 30-second visibility extension fail. Nacks still succeed.
+func (c *cloud) failExtensions() (remove func()) {
 	f := awstest.FailBefore("ChangeMessageVisibilityBatch", http.StatusInternalServerError, "InternalError")
 	f.Match = func(call awstest.Call) bool { return strings.Contains(string(call.Body), `"VisibilityTimeout":30`) }
 	return c.server.Inject(f)
@@ -84,16 +84,16 @@ func (c *cloud) extensionsFail() (remove func()) {
 // The handler returns one second after the visibility timeout expires, so the FIFO queue rejects the delete. Because
 // the record is already completed, this counts as a failed ack rather than a failed attempt, and the redelivered
 // message is skipped.
-func TestFIFODeleteByAnExpiredHandle(t *testing.T) {
+func TestFIFOExpiredReceiptHandleDoesNotRerunHandler(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, r *harness) {
-		remove := r.cloud.extensionsFail()
+		remove := r.cloud.failExtensions()
 		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if op.Key().ID == "a1" {
 				return "done", wait(context.WithoutCancel(ctx), 31*time.Second)
 			}
 			return "done", nil
 		}
-		ids := r.cloud.toGroup("a", "a1", "a2")
+		ids := r.cloud.sendToGroup("a", "a1", "a2")
 		w := r.StartWorker()
 		elapse(32 * time.Second)
 		r.cloud.wantState(keyOf("a1"), store.StateCompleted)
@@ -125,7 +125,7 @@ func TestFIFODeleteByAnExpiredHandle(t *testing.T) {
 // workers running, only the idempotency key prevents the duplicate from being processed.
 // Reported elsewhere: a seven-minute job outlasted FIFO's five-minute deduplication.
 // https://github.com/aws-powertools/powertools-lambda-python/issues/2023
-func TestFIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
+func TestFIFODuplicateIsSkippedAfterDeduplicationInterval(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for name, second := range map[string]struct{ group, id string }{
 		"same group, same id":   {"a", "id"},
@@ -136,10 +136,10 @@ func TestFIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inFIFOCloud(t, func(t *testing.T, h *harness) {
 				h.Handle = workertest.SlowHandler(7 * time.Minute)
-				first := h.cloud.deduplicated("a", "k", "id")
+				first := h.cloud.sendWithDedupID("a", "k", "id")
 				workers := []*worker{h.StartWorker(), h.StartWorker()}
 				elapse(6 * time.Minute)
-				again := h.cloud.deduplicated(second.group, "k", second.id)
+				again := h.cloud.sendWithDedupID(second.group, "k", second.id)
 				if again == first {
 					t.Fatal("SQS deduplicated the second message, so this test would prove nothing")
 				}
@@ -172,7 +172,7 @@ func TestFIFOSameKeyAfterTheDeduplicationInterval(t *testing.T) {
 // Health reports the group as blocked.
 // Reported elsewhere: a poison message blocked its FIFO group for 90 minutes.
 // https://github.com/RobotLocomotion/drake/issues/11192
-func TestFIFOPoisonStopsItsGroupForABoundedTime(t *testing.T) {
+func TestFIFOPoisonMessageBlocksGroupForBoundedTime(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, r *harness) {
 		r.Config.Dedupe.MaxAttempts, r.Config.Backoff, r.Config.MaxBackoff = 3, 20*time.Second, 20*time.Second
 		var failed time.Time
@@ -184,8 +184,8 @@ func TestFIFOPoisonStopsItsGroupForABoundedTime(t *testing.T) {
 			return "done", nil
 		}
 		began := time.Now()
-		r.cloud.toGroup("A", "a1", "a2")
-		r.cloud.toGroup("B", "b1", "b2")
+		r.cloud.sendToGroup("A", "a1", "a2")
+		r.cloud.sendToGroup("B", "b1", "b2")
 		w := r.StartWorker()
 		elapse(5 * time.Second)
 		if got := workertest.FilterByPrefix(r.IDsInRunOrder(), "b"); !slices.Equal(got, []string{"b1", "b2"}) {
@@ -219,7 +219,7 @@ func TestFIFOPoisonStopsItsGroupForABoundedTime(t *testing.T) {
 // When a message in a batch fails, the later messages in its group are requeued while the other group continues.
 // Reported elsewhere: messages overtook a failed one in their FIFO group.
 // https://github.com/aws-powertools/powertools-lambda-java/issues/1140
-func TestFIFOBatchStopsTheFailedGroupOnly(t *testing.T) {
+func TestFIFOFailureInBatchBlocksOnlyItsGroup(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 4
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -228,8 +228,8 @@ func TestFIFOBatchStopsTheFailedGroupOnly(t *testing.T) {
 			}
 			return "done", nil
 		}
-		ids := h.cloud.toGroup("g1", "a", "b", "c")
-		h.cloud.toGroup("g2", "d", "e")
+		ids := h.cloud.sendToGroup("g1", "a", "b", "c")
+		h.cloud.sendToGroup("g2", "d", "e")
 		h.cloud.server.ResetCalls()
 		w := h.StartWorker()
 		elapse(2 * time.Second)
@@ -274,7 +274,7 @@ func TestFIFOOutcomeIsRecordedBeforeTheNextStarts(t *testing.T) {
 			}
 			return "done", nil
 		}
-		h.cloud.toGroup("a", "a1", "a2", "a3")
+		h.cloud.sendToGroup("a", "a1", "a2", "a3")
 		defer h.StartWorker().Stop()
 		elapse(time.Second)
 		h.WantRuns("a3", 1)
@@ -288,7 +288,7 @@ func TestFIFOOutcomeIsRecordedBeforeTheNextStarts(t *testing.T) {
 
 // A retry is delayed by five minutes on a queue with a one-minute visibility timeout. The message waits in the queue
 // rather than in the worker, so it uses no handler slot or memory.
-func TestFIFODelayIsTheQueues(t *testing.T) {
+func TestFIFODelayedRetryWaitsInQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHarness(t)
 		r.cloud = newCloud(t, awstest.New(), "work")
@@ -305,10 +305,10 @@ func TestFIFODelayIsTheQueues(t *testing.T) {
 			return "done", nil
 		}
 		began := time.Now()
-		ids := r.cloud.toGroup("a", "a1", "a2")
+		ids := r.cloud.sendToGroup("a", "a1", "a2")
 		workers := []*worker{r.StartWorker(), r.StartWorker()}
 		elapse(2 * time.Minute)
-		r.cloud.toGroup("b", "b1")
+		r.cloud.sendToGroup("b", "b1")
 		elapse(time.Second)
 		r.WantRuns("b1", 1)
 		for _, w := range workers {
@@ -337,23 +337,23 @@ func TestFIFODelayIsTheQueues(t *testing.T) {
 	})
 }
 
-// ordered provides a handler that fails at random and records the order of side effects in each group. Each key starts
+// orderRecorder provides a handler that fails at random and records the order of side effects in each group. Each key starts
 // with its group's letter, followed by a number.
-type ordered struct {
-	d       *workertest.SeededRand
-	mu      sync.Mutex
-	effects map[string][]string
-	running map[string]int
-	beside  []string // keys that ran concurrently with another key in the same group
+type orderRecorder struct {
+	d           *workertest.SeededRand
+	mu          sync.Mutex
+	effects     map[string][]string
+	running     map[string]int
+	overlapping []string // keys that ran concurrently with another key in the same group
 }
 
-func (o *ordered) handle(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+func (o *orderRecorder) handle(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 	id := op.Key().ID
 	group := id[:1]
 	o.mu.Lock()
 	o.running[group]++
 	if o.running[group] > 1 {
-		o.beside = append(o.beside, id)
+		o.overlapping = append(o.overlapping, id)
 	}
 	o.mu.Unlock()
 	defer func() {
@@ -380,7 +380,7 @@ func (o *ordered) handle(ctx context.Context, op *dedupe.Operation, _ order) (st
 
 // This test subjects the real adapter and store to random AWS faults, handler failures and worker restarts. Each
 // group's side effects must happen exactly once and in message order, and only poison messages may be dead-lettered.
-func TestFIFORandomFaults(t *testing.T) {
+func TestFIFOPreservesOrderUnderRandomFaults(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for seed := range basetest.Seeds(t, basetest.SeedCount(1, 3)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -390,7 +390,7 @@ func TestFIFORandomFaults(t *testing.T) {
 }
 
 func fifoRandomFaults(t *testing.T, h *harness, seed uint64) {
-	o := &ordered{d: workertest.NewSeededRand(seed), effects: map[string][]string{}, running: map[string]int{}}
+	o := &orderRecorder{d: workertest.NewSeededRand(seed), effects: map[string][]string{}, running: map[string]int{}}
 	h.Handle = o.handle
 	h.Config.Workers = 4
 	h.Config.DrainTimeout, h.Config.Dedupe.MaxAttempts = 5*time.Second, 1000
@@ -423,8 +423,8 @@ func fifoRandomFaults(t *testing.T, h *harness, seed uint64) {
 			t.Errorf("group %s: got side effects %q, want %q", group, got, ids)
 		}
 	}
-	if len(o.beside) > 0 {
-		t.Errorf("%q ran concurrently with another message in the same group", o.beside)
+	if len(o.overlapping) > 0 {
+		t.Errorf("%q ran concurrently with another message in the same group", o.overlapping)
 	}
 	if left := h.cloud.left(); len(left) != 0 {
 		t.Errorf("got %d messages left in the queue, want none; first: %+v", len(left), left[0])
@@ -456,9 +456,9 @@ func sendOrdered(h *harness) (want map[string][]string, poison []string) {
 			} else {
 				want[group] = append(want[group], id)
 			}
-			h.cloud.toGroup(group, id)
+			h.cloud.sendToGroup(group, id)
 			if i%3 == 2 {
-				h.cloud.toGroup(group, want[group][0])
+				h.cloud.sendToGroup(group, want[group][0])
 			}
 		}
 	}

@@ -31,9 +31,9 @@ func TestMain(m *testing.M) {
 }
 
 type (
-	order  = workertest.OrderPayload
-	page   = basetest.SyncBuffer
-	worker = workertest.RunningWorker
+	order     = workertest.OrderPayload
+	logBuffer = basetest.SyncBuffer
+	worker    = workertest.RunningWorker
 )
 
 var (
@@ -67,7 +67,7 @@ func newHarness(t *testing.T) *harness {
 		if h.cloud == nil {
 			return cmp.Or[queue.Source](h.Source, h.Queue), h.Store
 		}
-		return h.cloud.source(), withOwnCheckpoints(h.cloud.records())
+		return h.cloud.source(), withSeparateCheckpoints(h.cloud.records())
 	}
 	return h
 }
@@ -77,10 +77,10 @@ func newHarness(t *testing.T) *harness {
 type bank struct {
 	fakebank.Provider // Each payment uses the operation id as its reference.
 
-	mu      sync.Mutex
-	lookups map[string]int  // number of lookups per operation id
-	silent  map[string]bool // ids of the operations whose lookups currently fail
-	takes   time.Duration   // latency of each lookup
+	mu            sync.Mutex
+	lookups       map[string]int  // number of lookups per operation id
+	silent        map[string]bool // ids of the operations whose lookups currently fail
+	lookupLatency time.Duration   // latency of each lookup
 }
 
 func newBank() *bank { return &bank{lookups: map[string]int{}, silent: map[string]bool{}} }
@@ -90,24 +90,24 @@ const charge = "charge"
 // maxLatency is chosen so that a reconciler waits 30 seconds once MaxClockSkew is added.
 const maxLatency = 25 * time.Second
 
-// inCharge runs f as the "charge" step, which returns the provider id "done".
-func inCharge(ctx context.Context, op *dedupe.Operation, f func(key string) error) (string, error) {
+// runChargeStep runs f as the "charge" step, which returns the provider id "done".
+func runChargeStep(ctx context.Context, op *dedupe.Operation, f func(key string) error) (string, error) {
 	return dedupe.Step(ctx, op, charge, func(_ context.Context, key string) (string, error) { return "done", f(key) })
 }
 
-// chargeEnds runs a "charge" step that returns err without paying.
-func chargeEnds(ctx context.Context, op *dedupe.Operation, err error) (string, error) {
-	return inCharge(ctx, op, func(string) error { return err })
+// chargeReturning runs a "charge" step that returns err without paying.
+func chargeReturning(ctx context.Context, op *dedupe.Operation, err error) (string, error) {
+	return runChargeStep(ctx, op, func(string) error { return err })
 }
 
 // pay is a handler that pays in one step.
 func (b *bank) pay(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-	return inCharge(ctx, op, func(key string) error { return b.perform(op.Key().ID, key) })
+	return runChargeStep(ctx, op, func(key string) error { return b.perform(op.Key().ID, key) })
 }
 
 // payThen runs a "charge" step that makes a payment and returns the result of the then callback.
 func (b *bank) payThen(ctx context.Context, op *dedupe.Operation, then func() error) (string, error) {
-	return inCharge(ctx, op, func(key string) error {
+	return runChargeStep(ctx, op, func(key string) error {
 		if err := b.perform(op.Key().ID, key); err != nil {
 			return err
 		}
@@ -154,7 +154,7 @@ func (b *bank) lookupFunc(void bool) reconcile.LookupFunc {
 		b.mu.Lock()
 		b.lookups[q.OperationKey.ID]++
 		b.mu.Unlock()
-		if err := wait(ctx, b.takes); err != nil {
+		if err := wait(ctx, b.lookupLatency); err != nil {
 			return "", false, err
 		}
 		b.mu.Lock()
@@ -169,7 +169,7 @@ func (b *bank) lookupFunc(void bool) reconcile.LookupFunc {
 	}
 }
 
-func (b *bank) silence(id string, on bool) {
+func (b *bank) setLookupFails(id string, on bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.silent[id] = on
@@ -188,28 +188,30 @@ func (b *bank) wantEffects(t *testing.T, id string, want int) {
 	}
 }
 
-// ownCheckpoints keeps a reconciler's checkpoints out of the table. They are written at random times, so they could
+// separateCheckpoints keeps a reconciler's checkpoints out of the table. They are written at random times, so they could
 // consume a fault injected for a message or be mistaken for a write of a message's record.
-type ownCheckpoints struct {
+type separateCheckpoints struct {
 	*dynamo.Store
 
 	checkpoints *memstore.Store
 }
 
-func withOwnCheckpoints(s *dynamo.Store) ownCheckpoints { return ownCheckpoints{s, memstore.New()} }
+func withSeparateCheckpoints(s *dynamo.Store) separateCheckpoints {
+	return separateCheckpoints{s, memstore.New()}
+}
 
-func (c ownCheckpoints) of(key store.Key) store.Store {
+func (c separateCheckpoints) of(key store.Key) store.Store {
 	if strings.HasPrefix(key.ID, engine.CheckpointFingerprint) {
 		return c.checkpoints
 	}
 	return c.Store
 }
 
-func (c ownCheckpoints) Load(ctx context.Context, key store.Key) (store.Record, error) {
+func (c separateCheckpoints) Load(ctx context.Context, key store.Key) (store.Record, error) {
 	return c.of(key).Load(ctx, key)
 }
 
-func (c ownCheckpoints) CompareAndSwap(
+func (c separateCheckpoints) CompareAndSwap(
 	ctx context.Context, key store.Key, e store.Precondition, rec store.Record,
 ) (store.Record, error) {
 	return c.of(key).CompareAndSwap(ctx, key, e, rec)

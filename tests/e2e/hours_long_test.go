@@ -19,15 +19,15 @@ import (
 
 // SQS hides a message for at most twelve hours. A handler that runs longer is still protected by its record's lease, no
 // matter which worker receives the message in the meantime.
-func TestHandlerOfThirteenHours(t *testing.T) {
+func TestHandlerExceedingVisibilityLimitRunsOnce(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
-		var log page
+		var log logBuffer
 		h.cloud.access.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		h.cloud.access.VisibilityTimeout = 10 * time.Minute // reduces the number of extension calls
 		h.Config.Dedupe.Lease = 10 * time.Minute
 		h.Config.Timeout = consumer.NoTimeout
 		h.Handle = workertest.SlowHandler(13 * time.Hour)
-		id := h.cloud.keyed("k", `{"amount":1}`)
+		id := h.cloud.sendKeyed("k", `{"amount":1}`)
 		one, two := h.StartWorker(), h.StartWorker()
 		elapse(16 * time.Hour)
 		one.Stop()
@@ -59,7 +59,7 @@ func TestHandlerOfThirteenHours(t *testing.T) {
 // SQS caps the delay at twelve hours, so a retry that requests a longer delay runs early.
 // Reported elsewhere: a retry waited in memory past the visibility timeout.
 // https://github.com/celery/celery/issues/4766
-func TestDelayIsTheQueuesAndHasAnEnd(t *testing.T) {
+func TestDelayedRetryWaitsInQueueForAtMostTwelveHours(t *testing.T) {
 	for asked, want := range map[time.Duration]time.Duration{
 		5 * time.Minute: 5 * time.Minute, 24 * time.Hour: 12 * time.Hour,
 	} {
@@ -78,10 +78,10 @@ func TestDelayIsTheQueuesAndHasAnEnd(t *testing.T) {
 					}
 					return "done", nil
 				}
-				h.cloud.keyed("k", `{"amount":1}`)
+				h.cloud.sendKeyed("k", `{"amount":1}`)
 				one, two := h.StartWorker(), h.StartWorker()
 				elapse(2 * time.Minute)
-				h.cloud.keyed("other", `{"amount":1}`)
+				h.cloud.sendKeyed("other", `{"amount":1}`)
 				elapse(time.Second)
 				h.WantRuns("other", 1)
 				elapse(time.Second) // Wait for the batched ack to be sent.
@@ -103,7 +103,7 @@ func TestDelayIsTheQueuesAndHasAnEnd(t *testing.T) {
 
 // A message waiting behind a thirteen-hour handler is redelivered after twelve hours, possibly to another worker. The
 // first worker must not run its expired delivery.
-func TestNothingStartsAfterTwelveHoursBehindAHead(t *testing.T) {
+func TestExpiredDeliveryBehindLongHandlerDoesNotRun(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.access.VisibilityTimeout = 10 * time.Minute // reduces the number of extension calls
 		h.Config.Dedupe.Lease = 10 * time.Minute
@@ -114,7 +114,7 @@ func TestNothingStartsAfterTwelveHoursBehindAHead(t *testing.T) {
 			}
 			return "done", nil
 		}
-		ids := h.cloud.toGroup("g", "a", "b", "c")
+		ids := h.cloud.sendToGroup("g", "a", "b", "c")
 		one := h.StartWorker()
 		elapse(11*time.Hour + 30*time.Minute)
 		two := h.StartWorker()

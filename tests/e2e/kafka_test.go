@@ -108,9 +108,9 @@ func (k *topic) wantCommitted(offset int64) {
 // twice.
 // Reported elsewhere: after a rebalance, finished records behind a slow one ran again.
 // https://github.com/RTBHOUSE/kafka-workers/issues/19
-func TestRebalanceBehindARecordThatRuns(t *testing.T) {
-	t.Run("with metadata", func(t *testing.T) { rebalanceBehindARecord(t, func(*topic) {}, 1) })
-	t.Run("without metadata", func(t *testing.T) { rebalanceBehindARecord(t, (*topic).dropMetadata, 4) })
+func TestRebalanceDuringSlowRecordDoesNotRerunRecords(t *testing.T) {
+	t.Run("with metadata", func(t *testing.T) { rebalanceMidRecord(t, func(*topic) {}, 1) })
+	t.Run("without metadata", func(t *testing.T) { rebalanceMidRecord(t, (*topic).dropMetadata, 4) })
 }
 
 // dropMetadata makes the broker discard the metadata in offset commits.
@@ -125,7 +125,7 @@ func (k *topic) dropMetadata() {
 	})
 }
 
-func rebalanceBehindARecord(t *testing.T, prepare func(*topic), wantReplayed int) {
+func rebalanceMidRecord(t *testing.T, prepare func(*topic), wantReplayed int) {
 	t.Helper()
 	onTopic(t, func(t *testing.T, h *harness, k *topic) {
 		prepare(k)
@@ -149,7 +149,7 @@ func rebalanceBehindARecord(t *testing.T, prepare func(*topic), wantReplayed int
 		replayed := 0
 		for _, key := range keys {
 			h.WantRuns(key, 1)
-			for _, e := range h.toldOf(key) {
+			for _, e := range h.eventsForKey(key) {
 				if e.Skipped {
 					replayed++
 				}
@@ -163,7 +163,7 @@ func rebalanceBehindARecord(t *testing.T, prepare func(*topic), wantReplayed int
 
 // The group's offsets are lost, and the window is deliberately shorter than the retention. Records within the
 // window are skipped as duplicates, and older ones are rejected. None runs again.
-func TestForgottenPositionsAndAShortWindow(t *testing.T) {
+func TestLostOffsetsWithShortWindowDoNotRerunRecords(t *testing.T) {
 	onTopic(t, func(t *testing.T, h *harness, k *topic) {
 		h.Config.Dedupe.Window, h.Config.AcceptShortWindow = 24*time.Hour, "a test"
 		old := k.fill("old", 20)
@@ -186,11 +186,11 @@ func TestForgottenPositionsAndAShortWindow(t *testing.T) {
 		for i := range old {
 			h.WantRuns(old[i], 1)
 			h.WantRuns(young[i], 1)
-			es := h.toldOf(old[i])
+			es := h.eventsForKey(old[i])
 			if e := es[len(es)-1]; e.Reason != deadletter.OlderThanWindow {
 				t.Errorf("%s: got %+v, want it rejected as too old", old[i], e)
 			}
-			es = h.toldOf(young[i])
+			es = h.eventsForKey(young[i])
 			if e := es[len(es)-1]; !e.Skipped {
 				t.Errorf("%s: got %+v, want it skipped as a duplicate", young[i], e)
 			}
@@ -201,14 +201,14 @@ func TestForgottenPositionsAndAShortWindow(t *testing.T) {
 // A Kafka worker dies after paying one operation but before paying another. A lookup confirms the paid step, and the
 // other operation is paid once. Later records with the same Kafka key wait, even across a restart, while records with
 // other keys proceed.
-func TestCrashPointsOverKafka(t *testing.T) {
+func TestKafkaCrashRecoveryPaysOnceAndPreservesOrder(t *testing.T) {
 	onTopic(t, func(t *testing.T, h *harness, k *topic) {
 		b := newBank()
 		h.Config.Recovery, h.Handle = b.lookup(maxLatency), b.pay
 		h.Source = kafka.Topic("work", k.cfg) // The crashed worker was consuming the same topic.
 		// Simulate the crash by never recording the outcomes of these steps.
-		_, _ = chargeEnds(t.Context(), h.claimed("unpaid"), errPlain)
-		_, _ = b.payThen(t.Context(), h.claimed("paid"), func() error { return errPlain })
+		_, _ = chargeReturning(t.Context(), h.claimAndAbandon("unpaid"), errPlain)
+		_, _ = b.payThen(t.Context(), h.claimAndAbandon("paid"), func() error { return errPlain })
 		if err := h.Source.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -238,8 +238,8 @@ func TestCrashPointsOverKafka(t *testing.T) {
 	})
 }
 
-// claimed claims an operation and never releases it, as if the worker had crashed.
-func (h *harness) claimed(id string) *dedupe.Operation {
+// claimAndAbandon claims an operation and never releases it, as if the worker had crashed.
+func (h *harness) claimAndAbandon(id string) *dedupe.Operation {
 	h.T.Helper()
 	client := h.NewConsumer().Dedupe()
 	req, err := dedupetest.EngineOf(client).NewClaimRequest(keyOf(id), []byte(`{"amount":1}`))
@@ -270,7 +270,7 @@ func (k *topic) produce(kafkaKey string, ids ...string) {
 // A worker dies after paying and its message is gone, so only a worker in the same reconcile group may look up the
 // payment. Adding or removing extra topics doesn't change the source's identity. Changing the first topic does, even
 // within the same consumer group, because that worker might use a different provider.
-func TestChangedListOfTopicsOrphansNoRecord(t *testing.T) {
+func TestChangingExtraTopicsDoesNotOrphanRecords(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for name, c := range map[string]struct {
 		before, after []string
@@ -290,12 +290,12 @@ func TestChangedListOfTopicsOrphansNoRecord(t *testing.T) {
 				h.Config.Reconciler.ScanInterval = 5 * time.Minute
 				records := memstore.New() // The harness's own store cannot be scanned.
 				h.Open = func() (queue.Source, store.Store) { return h.Source, records }
-				h.Source = k.reading(c.before)
-				_, _ = b.payThen(t.Context(), h.claimed("paid"), func() error { return errPlain })
+				h.Source = k.sourceFor(c.before)
+				_, _ = b.payThen(t.Context(), h.claimAndAbandon("paid"), func() error { return errPlain })
 				if err := h.Source.Close(t.Context()); err != nil {
 					t.Fatal(err)
 				}
-				h.Source = k.reading(c.after)
+				h.Source = k.sourceFor(c.after)
 				w := h.StartWorker()
 				elapse(15 * time.Minute)
 				w.Stop()
@@ -310,20 +310,20 @@ func TestChangedListOfTopicsOrphansNoRecord(t *testing.T) {
 	}
 }
 
-func (k *topic) reading(topics []string) *kafka.Source {
+func (k *topic) sourceFor(topics []string) *kafka.Source {
 	cfg := k.cfg
 	cfg.MoreTopics = topics[1:]
 	return kafka.Topic(topics[0], cfg)
 }
 
-// forgetful is a sender whose first call delivers the messages but returns an error, as if the response had been lost.
-type forgetful struct {
+// lostResponseSender is a sender whose first call delivers the messages but returns an error, as if the response had been lost.
+type lostResponseSender struct {
 	store.Sender
 
 	calls atomic.Int32
 }
 
-func (f *forgetful) Send(ctx context.Context, d store.OutboxBatch) error {
+func (f *lostResponseSender) Send(ctx context.Context, d store.OutboxBatch) error {
 	if err := f.Sender.Send(ctx, d); err != nil {
 		return err
 	}
@@ -347,14 +347,14 @@ func TestMessageSentTwiceToKafkaRunsOnce(t *testing.T) {
 		defer broker.Close()
 		options := []kgo.Opt{kgo.Dialer(network.DialContext), kgo.DisableClientMetrics()}
 		records := memstore.New()
-		refundAndTell(t, broker, options, records)
+		refundAndSendReceipt(t, broker, options, records)
 
 		topic := kafka.Topic("receipts", kafka.Config{
 			Brokers: broker.ListenAddrs(), Group: "g",
 			DeadLetter: "dead", Options: options,
 		})
 		var receipts atomic.Int32
-		acked := workFor(t, "receipt", topic, records, nil,
+		acked := runForOneMinute(t, "receipt", topic, records, nil,
 			func(_ context.Context, op *dedupe.Operation, amount string) (string, error) {
 				receipts.Add(1)
 				if op.Key().Tenant != "acme" || amount != "10 EUR" {
@@ -368,8 +368,8 @@ func TestMessageSentTwiceToKafkaRunsOnce(t *testing.T) {
 	})
 }
 
-// refundAndTell processes one refund whose outbox message is sent twice.
-func refundAndTell(t *testing.T, broker *kfake.Cluster, options []kgo.Opt, records store.Store) {
+// refundAndSendReceipt processes one refund whose outbox message is sent twice.
+func refundAndSendReceipt(t *testing.T, broker *kfake.Cluster, options []kgo.Opt, records store.Store) {
 	t.Helper()
 	sender := kafka.NewSender(kafka.SenderConfig{Brokers: broker.ListenAddrs(), Options: options})
 	defer func() { _ = sender.Close(t.Context()) }()
@@ -379,7 +379,7 @@ func refundAndTell(t *testing.T, broker *kfake.Cluster, options []kgo.Opt, recor
 		Attributes: map[string]string{"Idempotency-Key": "refund-1", "Tenant": "acme"}, Body: []byte(`"10 EUR"`),
 	})
 	var refunds atomic.Int32
-	workFor(t, "refund", queue.Source(), records, &forgetful{Sender: sender},
+	runForOneMinute(t, "refund", queue.Source(), records, &lostResponseSender{Sender: sender},
 		func(ctx context.Context, op *dedupe.Operation, amount string) (string, error) {
 			refunds.Add(1)
 			return "refunded", outbox.Send(ctx, op,
@@ -391,8 +391,8 @@ func refundAndTell(t *testing.T, broker *kfake.Cluster, options []kgo.Opt, recor
 	}
 }
 
-// workFor runs a worker for a minute and returns how many messages it acked.
-func workFor(t *testing.T, name string, source queue.Source, records store.Store, sender store.Sender,
+// runForOneMinute runs a worker for a minute and returns how many messages it acked.
+func runForOneMinute(t *testing.T, name string, source queue.Source, records store.Store, sender store.Sender,
 	handle func(context.Context, *dedupe.Operation, string) (string, error),
 ) int {
 	t.Helper()

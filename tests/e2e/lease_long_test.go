@@ -17,14 +17,14 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A waking describes what a handler does when it resumes after stalling in a step until its lease expired.
-type waking struct {
+// A resumeBehavior describes what a handler does when it resumes after stalling in a step until its lease expired.
+type resumeBehavior struct {
 	err     error // error returned by the stalled step
 	another bool  // whether the handler then tries to run a second step
 }
 
-func wakings() map[string]waking {
-	return map[string]waking{
+func resumeBehaviors() map[string]resumeBehavior {
+	return map[string]resumeBehavior{
 		"returns its result":  {},
 		"not committed":       {err: dedupe.NotCommitted(errPlain)},
 		"permanent":           {err: dedupe.Permanent(errPlain)},
@@ -34,29 +34,29 @@ func wakings() map[string]waking {
 	}
 }
 
-// stalled is a scenario in which worker A blocks after recording its step but before paying, until woken is closed.
+// stallScenario is a scenario in which worker A blocks after recording its step but before paying, until woken is closed.
 // Meanwhile the reconciler finds no payment, and worker B runs the operation.
-type stalled struct {
+type stallScenario struct {
 	bank  *bank
 	woken chan struct{}
-	wakes waking
+	wakes resumeBehavior
 	takes time.Duration // duration of worker B's attempt
 }
 
-func (s *stalled) recovery() dedupe.Recovery {
+func (s *stallScenario) recovery() dedupe.Recovery {
 	if find := s.bank.lookupFunc(true); s.wakes.another {
 		return reconcile.Void(maxLatency, reconcile.Step(charge, find), reconcile.Step("another", find))
 	}
 	return s.bank.voids(maxLatency)
 }
 
-func (s *stalled) handle(h *harness) func(context.Context, *dedupe.Operation, order) (string, error) {
+func (s *stallScenario) handle(h *harness) func(context.Context, *dedupe.Operation, order) (string, error) {
 	return func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 		if h.RunCount("k") > 1 {
 			_, err := s.bank.payThen(ctx, op, func() error { return wait(ctx, s.takes) })
 			return "RB", err
 		}
-		_, err := inCharge(ctx, op, func(string) error {
+		_, err := runChargeStep(ctx, op, func(string) error {
 			<-s.woken // Ignore the context, as a suspended process would.
 			return s.wakes.err
 		})
@@ -71,7 +71,7 @@ func (s *stalled) handle(h *harness) func(context.Context, *dedupe.Operation, or
 	}
 }
 
-func (h *harness) wantLost(id string) {
+func (h *harness) wantLeaseLost(id string) {
 	h.T.Helper()
 	lost := 0
 	for _, e := range h.EventsFor(id) {
@@ -89,21 +89,21 @@ func (h *harness) wantLost(id string) {
 
 // Worker A is disconnected until its lease expires. The reconciler finds no payment, so worker B runs and completes the
 // operation. When A resumes, it must not change the record.
-func TestStalledWorkerWakesAfterAReconciliation(t *testing.T) {
-	for name, wakes := range wakings() {
+func TestStalledWorkerCannotChangeRecordAfterReconciliation(t *testing.T) {
+	for name, wakes := range resumeBehaviors() {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
-				s := &stalled{newBank(), make(chan struct{}), wakes, 0}
+				s := &stallScenario{newBank(), make(chan struct{}), wakes, 0}
 				h.Config.Recovery = s.recovery()
 				h.Handle = s.handle(h)
-				id := h.cloud.keyed("k", `{"amount":1}`)
-				a, plug := h.startPlugged()
+				id := h.cloud.sendKeyed("k", `{"amount":1}`)
+				a, plug := h.startDisconnectable()
 				elapse(time.Second)
-				plug.pull()
+				plug.disconnect()
 				b := h.StartWorker()
 				elapse(10 * time.Minute)
 				before := h.cloud.wantState(keyOf("k"), store.StateCompleted)
-				plug.put()
+				plug.reconnect()
 				close(s.woken)
 				elapse(10 * time.Minute)
 				a.Stop()
@@ -112,7 +112,7 @@ func TestStalledWorkerWakesAfterAReconciliation(t *testing.T) {
 				if rec.Revision != before.Revision || rec.Result == nil || string(rec.Result.Body) != `"RB"` {
 					t.Errorf("got record %+v, want it unchanged since worker B completed it", rec)
 				}
-				h.wantLost(id)
+				h.wantLeaseLost(id)
 				h.WantRuns("k", 2)
 				s.bank.wantEffects(t, "k", 1)
 				h.cloud.wantEmpty()
@@ -126,26 +126,26 @@ func TestStalledWorkerWakesAfterAReconciliation(t *testing.T) {
 // the reconciler doesn't query the provider about it.
 // Reported elsewhere: the worker's name was the owner token, so a stalled attempt was mistaken for its successor.
 // https://github.com/aegra/aegra/pull/547
-func TestStalledAttemptOfTheSameWorker(t *testing.T) {
-	for name, wakes := range wakings() {
+func TestStalledAttemptDoesNotAffectRetryInSameProcess(t *testing.T) {
+	for name, wakes := range resumeBehaviors() {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
-				s := &stalled{newBank(), make(chan struct{}), wakes, 20 * time.Minute}
+				s := &stallScenario{newBank(), make(chan struct{}), wakes, 20 * time.Minute}
 				h.Config.Recovery = s.recovery()
 				h.Config.Reconciler.ScanInterval,
 					dedupetest.EngineTimeoutsOf(&h.Config.Dedupe).ScanSegments = time.Minute, 1
 				h.Handle = s.handle(h)
-				id := h.cloud.keyed("k", `{"amount":1}`)
-				first, plug := h.startPlugged()
+				id := h.cloud.sendKeyed("k", `{"amount":1}`)
+				first, plug := h.startDisconnectable()
 				elapse(time.Second)
-				plug.pull()
+				plug.disconnect()
 				second := h.StartWorker()
 				elapse(10 * time.Minute)
 				before := h.cloud.wantState(keyOf("k"), store.StateInProgress)
 				if before.Retry.Attempt != 2 {
 					t.Fatalf("attempt %d is in progress, want the second", before.Retry.Attempt)
 				}
-				plug.put()
+				plug.reconnect()
 				close(s.woken)
 				elapse(2 * time.Minute)
 				after := h.cloud.wantState(keyOf("k"), store.StateInProgress)
@@ -160,7 +160,7 @@ func TestStalledAttemptOfTheSameWorker(t *testing.T) {
 				if rec.Result == nil || string(rec.Result.Body) != `"RB"` {
 					t.Errorf("got result %+v, want the second attempt's result", rec.Result)
 				}
-				h.wantLost(id)
+				h.wantLeaseLost(id)
 				h.WantRuns("k", 2)
 				s.bank.wantEffects(t, "k", 1)
 				if n := s.bank.lookupCount("k"); n != 1 {
@@ -174,7 +174,7 @@ func TestStalledAttemptOfTheSameWorker(t *testing.T) {
 
 // Handlers run for ten minutes while a reconciler repeatedly scans all records. Their leases stay valid, so the
 // reconciler must leave them alone, even if the worker is disconnected for as long as its lease allows.
-func TestHealthyLongJobInTheCloud(t *testing.T) {
+func TestReconcilerIgnoresLongJobWithValidLease(t *testing.T) {
 	for _, c := range []struct {
 		mode  store.RecoveryMode
 		pause time.Duration // how long the worker is disconnected each minute
@@ -206,24 +206,24 @@ func TestHealthyLongJobInTheCloud(t *testing.T) {
 					return b.payThen(ctx, op, func() error { return wait(ctx, 10*time.Minute) })
 				}
 				for i := range n {
-					h.cloud.keyed(fmt.Sprint("k", i), `{"amount":1}`)
+					h.cloud.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
 				}
-				busy, plug := h.startPlugged()
+				busy, plug := h.startDisconnectable()
 				elapse(5 * time.Second)
 				for i := range n {
 					// Send duplicates so that the other worker reports these records to its reconciler.
-					h.cloud.keyed(fmt.Sprint("k", i), `{"amount":1}`)
+					h.cloud.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
 				}
 				idle := h.StartWorker()
 				if c.mode != store.RerunUnlessStarted { // These workers have no reconciler of their own.
-					defer h.reconcileBeside(idle.Dedupe(), recovery)()
+					defer h.startStandaloneReconciler(idle.Dedupe(), recovery)()
 				}
 				for range 9 {
 					elapse(time.Minute - c.pause)
 					if c.pause > 0 {
-						plug.pull()
+						plug.disconnect()
 						elapse(c.pause)
-						plug.put()
+						plug.reconnect()
 					}
 				}
 				elapse(30 * time.Minute)
@@ -238,7 +238,7 @@ func TestHealthyLongJobInTheCloud(t *testing.T) {
 						t.Errorf("%s: got attempt %d and void generation %d, want 1 and 0",
 							id, rec.Retry.Attempt, rec.Downstream.VoidGeneration)
 					}
-					for _, e := range h.toldOf(id) {
+					for _, e := range h.eventsForKey(id) {
 						if e.Disposition == queue.Abandoned || e.Outcome == outcome.Unknown {
 							t.Errorf("got %+v, want the original worker to keep the operation", e)
 						}
@@ -250,8 +250,8 @@ func TestHealthyLongJobInTheCloud(t *testing.T) {
 	}
 }
 
-// reconcileBeside starts a standalone reconciler.
-func (h *harness) reconcileBeside(client *dedupe.Client, recovery dedupe.Recovery) (stop func()) {
+// startStandaloneReconciler starts a standalone reconciler.
+func (h *harness) startStandaloneReconciler(client *dedupe.Client, recovery dedupe.Recovery) (stop func()) {
 	h.T.Helper()
 	reconciler, err := reconcile.New(client, h.Operation, recovery, h.Config.Reconciler)
 	if err != nil {

@@ -22,7 +22,7 @@ import (
 
 // The handler runs for 30 s with a 10 s lease. After 11 s, either the store goes down or another worker takes over the
 // record.
-func TestHandlerLearnsWhyItsLeaseEnded(t *testing.T) {
+func TestContextCauseTellsExpiredLeaseFromLostLease(t *testing.T) {
 	outage := func(d time.Duration) func(*harness) {
 		return func(h *harness) {
 			defer h.cloud.server.Inject(awstest.FailBefore("PutItem",
@@ -42,14 +42,14 @@ func TestHandlerLearnsWhyItsLeaseEnded(t *testing.T) {
 		nil: outage(5 * time.Second), dedupe.ErrLeaseExpired: outage(20 * time.Second), dedupe.ErrLeaseLost: takeover,
 	} {
 		inCloud(t, func(t *testing.T, h *harness) {
-			var log page
+			var log logBuffer
 			h.Config.Dedupe.Lease, h.Config.Logger = 10*time.Second, slog.New(slog.NewTextHandler(&log, nil))
 			causes := make(chan error, 2)
 			h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 				causes <- wait(ctx, 30*time.Second)
 				return "done", nil
 			}
-			h.cloud.keyed("k", `{"amount":1}`)
+			h.cloud.sendKeyed("k", `{"amount":1}`)
 			w := h.StartWorker()
 			elapse(11 * time.Second)
 			trouble(h)
@@ -63,13 +63,13 @@ func TestHandlerLearnsWhyItsLeaseEnded(t *testing.T) {
 }
 
 // Someone mistakes the record for a stuck lock and deletes it while the handler is running.
-func TestRecordDeletedWhileItRuns(t *testing.T) {
+func TestDeletingInProgressRecordDoesNotRerunHandler(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Recovery = dedupe.AtMostOnce()
 		h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			return "paid", wait(ctx, 10*time.Second)
 		}
-		h.cloud.keyed("k", `{"amount":1}`)
+		h.cloud.sendKeyed("k", `{"amount":1}`)
 		w := h.StartWorker()
 		elapse(5 * time.Second)
 		if _, err := h.cloud.dynamo.DeleteItem(t.Context(), &dynamodb.DeleteItemInput{
@@ -86,13 +86,13 @@ func TestRecordDeletedWhileItRuns(t *testing.T) {
 
 // The worker crashes after sending the dead letter but before deleting the original message. The redelivery must not
 // reset the attempt count, but a newly sent copy does.
-func TestOnlyARedriveStartsAnew(t *testing.T) {
+func TestRedriveResetsAttemptsButRedeliveryDoesNot(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Dedupe.MaxAttempts = 2
 		h.Handle = workertest.HandlerFailingWith(dedupe.NotCommitted(errPlain))
-		h.cloud.keyed("k", `{"amount":1}`)
-		w, plug := h.startPlugged()
-		die := func(context.Context, awstest.Call) { plug.pull(); w.Cancel() }
+		h.cloud.sendKeyed("k", `{"amount":1}`)
+		w, plug := h.startDisconnectable()
+		die := func(context.Context, awstest.Call) { plug.disconnect(); w.Cancel() }
 		h.cloud.server.Inject(awstest.Fault{Operation: "SendMessage", Times: 1, After: die})
 		t.Log("the worker exited:", <-w.Done)
 		h.RunWorkerFor(5 * time.Minute)
@@ -101,7 +101,7 @@ func TestOnlyARedriveStartsAnew(t *testing.T) {
 		if left := h.cloud.left(); len(left) != 0 {
 			t.Errorf("%d messages are left in the queue, want none", len(left))
 		}
-		h.cloud.keyed("k", `{"amount":1}`)
+		h.cloud.sendKeyed("k", `{"amount":1}`)
 		h.RunWorkerFor(5 * time.Minute)
 		h.WantRuns("k", 4)
 	})

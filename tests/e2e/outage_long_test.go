@@ -10,13 +10,13 @@ import (
 	"time"
 )
 
-func TestAnHourOfOutageCostsNoDeadLetterAndNoAttempt(t *testing.T) {
+func TestHourLongOutageDoesNotDeadLetterOrConsumeAttempts(t *testing.T) {
 	for _, n := range []int{1, 40} {
 		inCloud(t, func(t *testing.T, r *harness) {
-			var log page
+			var log logBuffer
 			r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 			o, began := r.StartProviderOutage(time.Hour), time.Now()
-			r.cloud.maxReceives(5)
+			r.cloud.setMaxReceives(5)
 			r.cloud.sendMany("k", n)
 			w := r.StartWorker()
 			defer w.Stop()

@@ -21,7 +21,7 @@ func TestOutageKeepsFIFOGroupsInOrder(t *testing.T) {
 		o := h.StartProviderOutage(time.Hour)
 		h.cloud.useFIFO("300", 1) // A single nack would dead-letter the message.
 		for g := range strings.SplitSeq("abcdefghijkl", "") {
-			h.cloud.toGroup(g, g+"1", g+"2", g+"3")
+			h.cloud.sendToGroup(g, g+"1", g+"2", g+"3")
 		}
 		defer h.StartWorker().Stop()
 		o.WantRecovery(36, 600)
@@ -48,9 +48,9 @@ func TestOutageOnKafkaSurvivesARebalance(t *testing.T) {
 
 // A worker that is shutting down still has a poll in flight, and requeues any message that the poll returns. The
 // message must not use up its receives by passing from one such worker to the next.
-func TestMessageDoesNotBounceBetweenLastPolls(t *testing.T) {
+func TestMessageDoesNotBounceBetweenStoppingWorkers(t *testing.T) {
 	inCloud(t, func(_ *testing.T, h *harness) {
-		h.cloud.maxReceives(5)
+		h.cloud.setMaxReceives(5)
 		for range 8 {
 			w := h.StartWorker()
 			defer w.Stop()
@@ -58,7 +58,7 @@ func TestMessageDoesNotBounceBetweenLastPolls(t *testing.T) {
 			w.Cancel()
 		}
 		elapse(time.Second)
-		h.cloud.keyed("k", `{}`)
+		h.cloud.sendKeyed("k", `{}`)
 		elapse(time.Second)
 		h.RunWorkerFor(30 * time.Second)
 		h.cloud.wantEmpty()
@@ -66,11 +66,11 @@ func TestMessageDoesNotBounceBetweenLastPolls(t *testing.T) {
 }
 
 // At shutdown, each worker requeues its parked messages. The next worker receives them and then shuts down too.
-func TestRollingRestartInAnOutageMakesNoDeadLetter(t *testing.T) {
+func TestRollingRestartDuringOutageDoesNotDeadLetter(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for maxReceives, restarts := range map[int]int{2: 1, 5: 8} {
 		inCloud(t, func(_ *testing.T, h *harness) {
-			h.cloud.maxReceives(maxReceives)
+			h.cloud.setMaxReceives(maxReceives)
 			h.StartProviderOutage(10 * time.Minute)
 			h.cloud.sendMany("k", 3)
 			for range restarts {
@@ -85,15 +85,15 @@ func TestRollingRestartInAnOutageMakesNoDeadLetter(t *testing.T) {
 // The provider is temporarily unavailable for a single message, whose receive count is already high because of earlier
 // crashes. As long as the queue allows plenty of receives, the message must neither stay hidden long after a short
 // outage nor run out of attempts during a three-hour one.
-func TestMessageThatIsUnavailableAloneReturnsInTime(t *testing.T) {
+func TestSingleUnavailableMessageIsRetriedSoonAfterOutage(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for outage, grace := range map[time.Duration]time.Duration{
 		3 * time.Minute: 2 * time.Minute, 3 * time.Hour: 70 * time.Minute,
 	} {
 		inCloud(t, func(t *testing.T, h *harness) {
-			h.cloud.maxReceives(100)
+			h.cloud.setMaxReceives(100)
 			h.Config.Dedupe.MaxAttempts = 25
-			id := h.cloud.keyed("k", `{}`)
+			id := h.cloud.sendKeyed("k", `{}`)
 			for range 20 {
 				h.cloud.hide(t, id, time.Second)
 				elapse(2 * time.Second)
@@ -107,7 +107,7 @@ func TestMessageThatIsUnavailableAloneReturnsInTime(t *testing.T) {
 			}
 			w := h.StartWorker()
 			for i := 0; time.Since(back) < grace; i++ {
-				h.cloud.keyed(fmt.Sprint("other", i), `{}`)
+				h.cloud.sendKeyed(fmt.Sprint("other", i), `{}`)
 				elapse(15 * time.Second)
 			}
 			w.Stop()
@@ -116,9 +116,9 @@ func TestMessageThatIsUnavailableAloneReturnsInTime(t *testing.T) {
 	}
 }
 
-func TestOutageBehindCompareCostsNoDelivery(t *testing.T) {
+func TestOutageInFingerprintInputDoesNotConsumeReceives(t *testing.T) {
 	inCloud(t, func(_ *testing.T, h *harness) {
-		h.cloud.maxReceives(1)
+		h.cloud.setMaxReceives(1)
 		back := time.Now().Add(10 * time.Minute)
 		h.Config.FingerprintInput = func(context.Context, *queue.Message) (any, error) {
 			if time.Now().Before(back) {
@@ -132,9 +132,9 @@ func TestOutageBehindCompareCostsNoDelivery(t *testing.T) {
 	})
 }
 
-func TestCompareIsRetriedAfterItsOwnDelay(t *testing.T) {
+func TestRetryAfterFromFingerprintInputIsHonored(t *testing.T) {
 	inCloud(t, func(_ *testing.T, h *harness) {
-		h.cloud.maxReceives(2)
+		h.cloud.setMaxReceives(2)
 		back := time.Now().Add(time.Minute)
 		h.Config.FingerprintInput = func(context.Context, *queue.Message) (any, error) {
 			if wait := time.Until(back); wait > 0 {
@@ -142,7 +142,7 @@ func TestCompareIsRetriedAfterItsOwnDelay(t *testing.T) {
 			}
 			return "payload", nil
 		}
-		h.cloud.keyed("k", `{}`)
+		h.cloud.sendKeyed("k", `{}`)
 		h.RunWorkerFor(70 * time.Second)
 		h.cloud.wantEmpty()
 	})
@@ -152,7 +152,7 @@ func TestCompareIsRetriedAfterItsOwnDelay(t *testing.T) {
 // redeliveries are long jobs abandoned by another process, so the worker must take only as many as it can run.
 func TestOldFailureDoesNotMakeAWorkerHoardRedeliveries(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
-		h.cloud.maxReceives(5)
+		h.cloud.setMaxReceives(5)
 		h.Config.Workers, h.Config.Dedupe.MaxAttempts = 1, 2
 		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if strings.HasPrefix(op.Key().ID, "bad") {
@@ -160,14 +160,14 @@ func TestOldFailureDoesNotMakeAWorkerHoardRedeliveries(t *testing.T) {
 			}
 			return "done", wait(ctx, 5*time.Minute)
 		}
-		h.cloud.keyed("bad", `{}`)
+		h.cloud.sendKeyed("bad", `{}`)
 		w := h.StartWorker()
 		defer w.Stop()
 		elapse(5 * time.Minute)
 		w.Pause()
 		elapse(time.Minute)
 		for i := range 6 {
-			h.cloud.keyed(fmt.Sprint("slow", i), `{}`)
+			h.cloud.sendKeyed(fmt.Sprint("slow", i), `{}`)
 		}
 		other := h.cloud.source()
 		if _, err := other.Receive(t.Context(), 6); err != nil || other.Close(t.Context()) != nil {

@@ -25,7 +25,7 @@ type outcomeCase struct {
 	runs   int         // number of handler runs before the first lookup
 }
 
-func dial(err error) error {
+func dialError(err error) error {
 	return &net.OpError{Op: "dial", Net: "tcp", Err: os.NewSyscallError("connect", err)}
 }
 
@@ -39,12 +39,12 @@ func outcomes() map[string]outcomeCase {
 		"reset-joined":           {errors.Join(io.ErrUnexpectedEOF, reset), false, store.StateUnknown, 1},
 		"status-504":             {errors.New("status 504"), true, store.StateUnknown, 1},
 		"status-500":             {errors.New("status 500"), false, store.StateUnknown, 1},
-		"refused-but-undeclared": {dial(syscall.ECONNREFUSED), false, store.StateUnknown, 1},
+		"refused-but-undeclared": {dialError(syscall.ECONNREFUSED), false, store.StateUnknown, 1},
 		"refused": {
-			fmt.Errorf("charge: %w", dedupe.NotCommitted(dial(syscall.ECONNREFUSED))), false, store.StateCompleted, 2,
+			fmt.Errorf("charge: %w", dedupe.NotCommitted(dialError(syscall.ECONNREFUSED))), false, store.StateCompleted, 2,
 		},
 		"refused-joined": {
-			errors.Join(io.EOF, dedupe.NotCommitted(dial(syscall.ECONNREFUSED))), false, store.StateCompleted, 2,
+			errors.Join(io.EOF, dedupe.NotCommitted(dialError(syscall.ECONNREFUSED))), false, store.StateCompleted, 2,
 		},
 		"no-such-host": {dedupe.NotCommitted(noHost), false, store.StateCompleted, 2},
 		"permanent": {
@@ -65,7 +65,7 @@ func outcomes() map[string]outcomeCase {
 // not fail permanently is made exactly once. The test runs on SQS and DynamoDB.
 // Reported elsewhere: a timeout was recorded as a failure, and the retry paid twice.
 // https://github.com/aws-samples/sample-agentcore-cloudfront-x402-payments/issues/40
-func TestWhatErrorsProveInTheCloud(t *testing.T) {
+func TestAmbiguousErrorsAreReconciledWithoutPayingTwice(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		b, all := newBank(), outcomes()
 		h.Config.Recovery = b.lookup(10 * time.Minute)
@@ -78,15 +78,15 @@ func TestWhatErrorsProveInTheCloud(t *testing.T) {
 			case o.paid:
 				return b.payThen(ctx, op, func() error { return o.err })
 			}
-			return chargeEnds(ctx, op, o.err)
+			return chargeReturning(ctx, op, o.err)
 		}
 		for id := range all {
-			h.cloud.keyed(id, `{"amount":1}`)
+			h.cloud.sendKeyed(id, `{"amount":1}`)
 		}
 		w := h.StartWorker()
 		elapse(time.Minute)
 		for id := range all {
-			h.cloud.keyed(id, `{"amount":1}`) // a duplicate
+			h.cloud.sendKeyed(id, `{"amount":1}`) // a duplicate
 		}
 		elapse(4 * time.Minute)
 		for id, o := range all {

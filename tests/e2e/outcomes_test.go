@@ -20,7 +20,7 @@ import (
 // replayed from the record.
 // Reported elsewhere: a transient failure was replayed for a day.
 // https://github.com/C-Address-Onboarding-Bridge/C-Address-Onboarding-Bridge-Backend/issues/380
-func TestTransientAndPermanentInTheCloud(t *testing.T) {
+func TestTransientFailureIsRetriedAndPermanentFailureIsReplayed(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Recovery = dedupetest.RecoveryWithoutLookups()
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -33,8 +33,8 @@ func TestTransientAndPermanentInTheCloud(t *testing.T) {
 			return "", dedupe.NotCommitted(errPlain)
 		}
 		for range 3 {
-			h.cloud.keyed("transient", `{"amount":1}`)
-			h.cloud.keyed("declined", `{"amount":1}`)
+			h.cloud.sendKeyed("transient", `{"amount":1}`)
+			h.cloud.sendKeyed("declined", `{"amount":1}`)
 		}
 		w := h.StartWorker()
 		elapse(10 * time.Minute)
@@ -55,12 +55,12 @@ func TestTransientAndPermanentInTheCloud(t *testing.T) {
 	})
 }
 
-func TestReplayedFailureSaysSo(t *testing.T) {
+func TestReplayedFailureIsMarkedAsSkipped(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.Handle = workertest.HandlerFailingWith(dedupe.Permanent(errPlain))
 		defer h.StartWorker().Stop()
 		for i, want := range []bool{false, true} {
-			id := h.cloud.keyed("k", `{"amount":1}`)
+			id := h.cloud.sendKeyed("k", `{"amount":1}`)
 			elapse(time.Minute)
 			got, deadLetter := h.FirstEvent(id).Skipped, fmt.Sprint(h.cloud.deadLetters()[i].Attributes)
 			if got != want || strings.Contains(deadLetter, `"skipped":true`) != want {
@@ -74,7 +74,7 @@ func TestReplayedFailureSaysSo(t *testing.T) {
 // decides whether to retry. Only a NotCommitted error allows a retry regardless of the mode.
 // Reported elsewhere: any error deleted the claim, so half-finished work ran again.
 // https://github.com/pathosDev/actor-ts/issues/984
-func TestPlainErrorAndNotCommitted(t *testing.T) {
+func TestRetryDependsOnRecoveryModeUnlessErrorIsNotCommitted(t *testing.T) {
 	for _, c := range []struct {
 		mode  store.RecoveryMode
 		err   error
@@ -93,11 +93,11 @@ func TestPlainErrorAndNotCommitted(t *testing.T) {
 				h.Config.Dedupe.Lease, h.Config.Dedupe.Window = 40*time.Second, 20*24*time.Hour
 				h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 					if h.RunCount("k") == 1 {
-						return chargeEnds(ctx, op, c.err)
+						return chargeReturning(ctx, op, c.err)
 					}
-					return chargeEnds(ctx, op, nil)
+					return chargeReturning(ctx, op, nil)
 				}
-				h.cloud.keyed("k", `{"amount":1}`)
+				h.cloud.sendKeyed("k", `{"amount":1}`)
 				h.RunWorkerFor(10 * time.Minute)
 				h.WantRuns("k", c.runs)
 				rec := h.cloud.wantState(keyOf("k"), c.state)
@@ -112,9 +112,9 @@ func TestPlainErrorAndNotCommitted(t *testing.T) {
 // When a handler panics, the worker logs the stack trace without the payload and stops extending the visibility timeout
 // of that message.
 // Reported elsewhere: a panic killed the worker, or recurred forever. https://github.com/writer/cerebro/issues/362
-func TestCloudPanic(t *testing.T) {
+func TestHandlerPanicAffectsOnlyItsOwnMessage(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
-		var log page
+		var log logBuffer
 		h.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		h.Config.Workers, h.Config.Dedupe.MaxAttempts = 3, 2
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -125,7 +125,7 @@ func TestCloudPanic(t *testing.T) {
 			return "done", nil
 		}
 		for i := range 5 {
-			h.cloud.keyed(fmt.Sprint("k", i+1), `{"amount":`+workertest.SecretCard+`}`)
+			h.cloud.sendKeyed(fmt.Sprint("k", i+1), `{"amount":`+workertest.SecretCard+`}`)
 		}
 		w := h.StartWorker()
 		elapse(time.Minute)

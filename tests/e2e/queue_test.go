@@ -26,7 +26,7 @@ import (
 // The visibility timeout cannot be extended, so the message is redelivered while its handler is still running.
 // Reported elsewhere: a handler outlived the visibility timeout, and a second one started.
 // https://github.com/JasperFx/wolverine/issues/4019
-func TestRedeliveryWhileTheHandlerRuns(t *testing.T) {
+func TestRedeliveryIsRequeuedWhileHandlerIsRunning(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		var overlaps atomic.Int32
 		h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
@@ -40,7 +40,7 @@ func TestRedeliveryWhileTheHandlerRuns(t *testing.T) {
 		reject := awstest.FailBefore("ChangeMessageVisibilityBatch", http.StatusInternalServerError, "InternalError")
 		reject.Match = func(c awstest.Call) bool { return strings.Contains(string(c.Body), `"VisibilityTimeout":30`) }
 		h.cloud.server.Inject(reject)
-		id := h.cloud.keyed("k", `{"amount":1}`)
+		id := h.cloud.sendKeyed("k", `{"amount":1}`)
 		one, two := h.StartWorker(), h.StartWorker()
 		elapse(45 * time.Second)
 		es := h.EventsFor(id)
@@ -61,13 +61,13 @@ func TestRedeliveryWhileTheHandlerRuns(t *testing.T) {
 // operation is unfinished.
 // Reported elsewhere: a dead worker's pending record made the next worker delete the message.
 // https://github.com/aws-samples/sample-citadel/pull/106
-func TestPendingRecordOfADeadWorker(t *testing.T) {
+func TestMessageOfCrashedWorkerIsKeptUntilOperationFinishes(t *testing.T) {
 	for _, mode := range []store.RecoveryMode{store.Rerun, store.RerunUnlessStarted, store.NoRerun} {
 		t.Run(mode.String(), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
 				h.Config.Recovery = inMode(mode)
-				die(t, h, "k")
-				id := h.cloud.keyed("k", `{"amount":1}`)
+				claimAndCrash(t, h, "k")
+				id := h.cloud.sendKeyed("k", `{"amount":1}`)
 				w := h.StartWorker()
 				elapse(50 * time.Second)
 				h.WantRuns("k", 0)
@@ -95,8 +95,8 @@ func TestPendingRecordOfADeadWorker(t *testing.T) {
 	}
 }
 
-// die simulates a worker that claims an operation and then crashes.
-func die(t *testing.T, h *harness, id string) {
+// claimAndCrash simulates a worker that claims an operation and then crashes.
+func claimAndCrash(t *testing.T, h *harness, id string) {
 	t.Helper()
 	client := h.NewConsumer().Dedupe()
 	req, err := dedupetest.EngineOf(client).NewClaimRequest(dedupe.Key{Operation: h.Operation, ID: id},
@@ -113,11 +113,11 @@ func die(t *testing.T, h *harness, id string) {
 // duplicate.
 // Reported elsewhere: success was recorded only after the delete, which failed.
 // https://github.com/suredone/qdone/pull/115
-func TestDeleteFails(t *testing.T) {
+func TestRedeliveryAfterFailedDeleteIsSkipped(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		remove := h.cloud.server.Inject(awstest.FailBefore("DeleteMessageBatch",
 			http.StatusServiceUnavailable, "ServiceUnavailable"))
-		id := h.cloud.keyed("k", `{"amount":1}`)
+		id := h.cloud.sendKeyed("k", `{"amount":1}`)
 		w := h.StartWorker()
 		elapse(10 * time.Second)
 		h.cloud.wantState(keyOf("k"), store.StateCompleted)
@@ -138,10 +138,10 @@ func TestDeleteFails(t *testing.T) {
 }
 
 // If the response to a delete is lost, retrying the delete is harmless.
-func TestResponseOfDeleteIsLost(t *testing.T) {
+func TestLostDeleteResponseIsHarmless(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.server.Inject(awstest.DropResponse("DeleteMessageBatch").Once())
-		h.cloud.keyed("k", `{"amount":1}`)
+		h.cloud.sendKeyed("k", `{"amount":1}`)
 		h.RunWorkerFor(time.Minute)
 		h.WantRuns("k", 1)
 		h.cloud.wantEmpty()
@@ -151,7 +151,7 @@ func TestResponseOfDeleteIsLost(t *testing.T) {
 // Three workers keep running after a receive, a visibility extension and a claim each fail once with an expired token.
 // Reported elsewhere: one rejected credential stopped polling permanently.
 // https://github.com/logstash-plugins/logstash-input-sqs/issues/2
-func TestOneErrorOfEachKind(t *testing.T) {
+func TestWorkersSurviveExpiredTokenErrors(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *harness) {
 		r.Handle = workertest.SlowHandler(time.Minute)
 		expired := func(op string) {
@@ -163,10 +163,10 @@ func TestOneErrorOfEachKind(t *testing.T) {
 			expired(op)
 		}
 		for i := range 9 {
-			r.cloud.keyed(fmt.Sprint("k", i), `{"amount":1}`)
+			r.cloud.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
 		}
 		elapse(2 * time.Minute)
-		r.cloud.keyed("late", `{"amount":1}`)
+		r.cloud.sendKeyed("late", `{"amount":1}`)
 		elapse(5 * time.Minute)
 		for _, w := range workers {
 			if h := w.Health(); !h.Ready() {
@@ -187,7 +187,7 @@ func TestOneErrorOfEachKind(t *testing.T) {
 // handler runs and sees all ten original attributes.
 // Reported elsewhere: metadata added an eleventh attribute, which SQS rejected.
 // https://github.com/open-telemetry/opentelemetry-java-instrumentation/issues/13799
-func TestTenAttributesThroughAWorker(t *testing.T) {
+func TestAllTenAttributesSurviveDeadLetteringAndRedrive(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Key = consumer.KeyAttribute("K", "O")
 		h.Config.Tenant, h.Config.CreatedAt = consumer.TenantAttribute("T"), consumer.CreatedAtAttribute("C")

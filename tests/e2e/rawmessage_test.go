@@ -80,7 +80,7 @@ func TestMessageWithItsKeyAttributeIsNeverUnwrapped(t *testing.T) {
 
 // Even legitimate raw messages are rejected when they cannot be told apart from envelopes. If they were accepted,
 // producers would keep sending them, and a crafted body could then pose as an envelope.
-func TestRawMessageThatCannotProveItselfIsRejected(t *testing.T) {
+func TestRawMessageIsRejectedUnlessKeyedByAttribute(t *testing.T) {
 	const honest = `{"id":"k","cents":1}`
 	const noAttribute, noKeyAttribute = "needs the attribute Idempotency-Key", "Key is not a KeyAttribute"
 	field := consumer.KeyField("/id")
@@ -121,7 +121,7 @@ func TestRawMessageThatCannotProveItselfIsRejected(t *testing.T) {
 
 // Dead-lettering and redriving add attributes to a message and, if it already has ten, pack one of the producer's
 // attributes into the metadata. Neither may change whether the message is treated as an envelope.
-func TestRedriveChangesNeitherAnEnvelopeNorARawMessage(t *testing.T) {
+func TestRedriveDoesNotAffectEnvelopeDetection(t *testing.T) {
 	crowded := attributes("K", "k") // All ten attributes hold the key's value, so the smallest, K, gets packed.
 	for i := range 9 {
 		crowded[fmt.Sprint("More-", i)] = stringValue("k")

@@ -23,7 +23,7 @@ import (
 // replayed, and unknown ones are reconciled. Nothing is lost or paid twice.
 // Reported elsewhere: a redriven message was mistaken for a duplicate of its own failure.
 // https://github.com/reddb-io/reddb/issues/1805
-func TestRedriveWithAReconciler(t *testing.T) {
+func TestRedriveWithReconcilerPaysEachOperationOnce(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		b := newBank()
 		h.Config.Recovery, h.Config.Dedupe.MaxAttempts, h.Config.UnknownTimeout = b.lookup(maxLatency), 3, time.Hour
@@ -37,19 +37,19 @@ func TestRedriveWithAReconciler(t *testing.T) {
 			case id == "declined":
 				return "", dedupe.Permanent(errors.New("no such account"))
 			case id == "unpaid":
-				return chargeEnds(ctx, op, errPlain)
+				return chargeReturning(ctx, op, errPlain)
 			}
 			return "", errPlain
 		}
 		ids := []string{"exhausted", "finished", "declined", "paid", "unpaid"}
 		for _, id := range ids {
-			b.silence(id, true) // the bank is down
-			h.cloud.keyed(id, `{"amount":1}`)
+			b.setLookupFails(id, true) // the bank is down
+			h.cloud.sendKeyed(id, `{"amount":1}`)
 		}
 		w := h.StartWorker()
 		defer w.Stop()
 		elapse(4 * time.Hour)
-		last := func(id string) consumer.Event { es := h.toldOf(id); return es[len(es)-1] }
+		last := func(id string) consumer.Event { es := h.eventsForKey(id); return es[len(es)-1] }
 		for id, reason := range map[string]string{
 			"exhausted": deadletter.Exhausted, "finished": deadletter.Exhausted, "declined": deadletter.Failed,
 			"paid": deadletter.OutcomeUnknown, "unpaid": deadletter.OutcomeUnknown,
@@ -64,9 +64,9 @@ func TestRedriveWithAReconciler(t *testing.T) {
 
 		fixed.Store(true)
 		for _, id := range ids {
-			b.silence(id, false)
+			b.setLookupFails(id, false)
 		}
-		h.cloud.keyed("finished", `{"amount":1}`) // its producer sends it again before the redrive
+		h.cloud.sendKeyed("finished", `{"amount":1}`) // its producer sends it again before the redrive
 		elapse(5 * time.Second)
 		h.cloud.wantState(keyOf("finished"), store.StateCompleted)
 		_, err := triage.ApplyOverride(t.Context(), w.Dedupe(), workertest.LoadRecord(t, w.Dedupe(), keyOf("declined")),
@@ -97,31 +97,31 @@ func TestRedriveWithAReconciler(t *testing.T) {
 			}
 		}
 		h.cloud.wantEmpty()
-		if got := listed(t, w.Dedupe()); len(got) != 0 {
+		if got := attentionKeys(t, w.Dedupe()); len(got) != 0 {
 			t.Errorf("listed %v, want no records that still need attention", got)
 		}
 	})
 }
 
 // A redriven message whose outcome is still unknown waits for one more lookup before it is dead-lettered again.
-func TestRedriveOfWhatNobodyKnows(t *testing.T) {
+func TestRedrivenUnknownOperationWaitsForAnotherLookup(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		b := newBank()
-		b.silence("k", true)
+		b.setLookupFails("k", true)
 		h.Config.Recovery, h.Config.UnknownTimeout = b.lookup(maxLatency), time.Hour
 		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-			return chargeEnds(ctx, op, errPlain)
+			return chargeReturning(ctx, op, errPlain)
 		}
-		h.cloud.keyed("k", `{"amount":1}`)
+		h.cloud.sendKeyed("k", `{"amount":1}`)
 		w := h.StartWorker()
 		defer w.Stop()
 		elapse(4 * time.Hour)
 		h.cloud.wantDead(deadletter.OutcomeUnknown, `{"amount":1}`)
-		before, told := b.lookupCount("k"), len(h.toldOf("k"))
+		before, told := b.lookupCount("k"), len(h.eventsForKey("k"))
 		h.cloud.redrive()
 		elapse(3 * time.Hour)
 		h.cloud.wantDead(deadletter.OutcomeUnknown, `{"amount":1}`)
-		es := h.toldOf("k")[told:]
+		es := h.eventsForKey("k")[told:]
 		if len(es) != 2 || es[0].Disposition != queue.Nacked || es[1].Disposition != queue.DeadLettered {
 			t.Errorf("got %+v, want one nack followed by a dead letter", es)
 		}

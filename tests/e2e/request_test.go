@@ -28,7 +28,7 @@ import (
 // different payload. It must report only the latter as key reuse, whichever arrives first.
 // Reported elsewhere: a reused key got another request's result.
 // https://github.com/aws-powertools/powertools-lambda-typescript/issues/1499
-func TestKeyReusedForAnotherRequest(t *testing.T) {
+func TestKeyReuseIsDeadLetteredAndLeavesRecordUnchanged(t *testing.T) {
 	same, other := `{"amount":1}`, `{"amount":2}`
 	for _, c := range []struct {
 		name   string
@@ -61,16 +61,16 @@ func TestKeyReusedForAnotherRequest(t *testing.T) {
 					}
 					runs := 1
 					if c.state == store.StateInProgress {
-						die(t, h, "k")
+						claimAndCrash(t, h, "k")
 						runs = 0
 					} else {
-						h.cloud.keyed("k", same)
+						h.cloud.sendKeyed("k", same)
 						h.RunWorkerFor(5 * time.Second)
 					}
 					before := h.cloud.wantState(keyOf("k"), c.state)
 					w := h.StartWorker() // a new worker, with no in-memory state
 					for _, b := range bodies {
-						h.cloud.keyed("k", b)
+						h.cloud.sendKeyed("k", b)
 						elapse(time.Second)
 					}
 					after := h.cloud.record(keyOf("k"))
@@ -93,7 +93,7 @@ func TestKeyReusedForAnotherRequest(t *testing.T) {
 // Fields that change on each retry count as key reuse, unless they are declared volatile.
 // Reported elsewhere: a timestamp in the body made each retry a new request.
 // https://github.com/oxen-io/oxen-storage-server/issues/465
-func TestVolatileFields(t *testing.T) {
+func TestChangesToVolatileFieldsAreNotKeyReuse(t *testing.T) {
 	first := `{"amount":1,"sent_at":"10:00","trace":{"id":"a"},"items":[{"id":1,"updated":1},{"id":2,"updated":2}]}`
 	retry := `{"amount":1,"sent_at":"10:05","trace":{"id":"b"},"items":[{"id":1,"updated":7},{"id":2,"updated":8}]}`
 	changed := `{"amount":1,"sent_at":"10:00","trace":{"id":"a"},"items":[{"id":1,"updated":1},{"id":3,"updated":2}]}`
@@ -111,10 +111,10 @@ func TestVolatileFields(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
 				h.Config.Dedupe.Fingerprint.Volatile = c.volatile
-				h.cloud.keyed("k", first)
+				h.cloud.sendKeyed("k", first)
 				w := h.StartWorker()
 				elapse(time.Second)
-				id := h.cloud.keyed("k", c.second)
+				id := h.cloud.sendKeyed("k", c.second)
 				elapse(time.Second)
 				w.Stop()
 				h.WantRuns("k", 1)
@@ -129,10 +129,10 @@ func TestVolatileFields(t *testing.T) {
 	}
 }
 
-func TestExcludingEverythingIsRejected(t *testing.T) {
+func TestBodyWithOnlyVolatileFieldsIsRejected(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Dedupe.Fingerprint.Volatile = []string{"/amount"}
-		h.cloud.keyed("k", `{"amount":1}`)
+		h.cloud.sendKeyed("k", `{"amount":1}`)
 		h.RunWorkerFor(time.Second)
 		h.WantRuns("k", 0)
 		h.cloud.wantDead(deadletter.MalformedBody, `{"amount":1}`)
@@ -143,7 +143,7 @@ func TestExcludingEverythingIsRejected(t *testing.T) {
 // terminates the old key and the correction is resent with a new one, only the correction runs.
 // Reported elsewhere: a corrected message with the old key was silently dropped.
 // https://github.com/ChronoAIProject/fkst-packages/issues/383
-func TestCorrectedMessage(t *testing.T) {
+func TestCorrectedMessageRequiresNewKey(t *testing.T) {
 	bad, fixed := `{"amount":0}`, `{"amount":5}`
 	for state, handlerErr := range map[store.State]error{
 		store.StateRetryable: dedupe.NotCommitted(errors.New("no amount")),
@@ -159,17 +159,17 @@ func TestCorrectedMessage(t *testing.T) {
 					return fmt.Sprint("paid ", o.Amount), nil
 				}
 				w := h.StartWorker()
-				h.cloud.keyed("k", bad)
+				h.cloud.sendKeyed("k", bad)
 				elapse(time.Second)
 				h.cloud.wantState(keyOf("k"), state)
-				h.cloud.keyed("k", fixed)
+				h.cloud.sendKeyed("k", fixed)
 				elapse(time.Second)
 				h.cloud.wantDead(deadletter.KeyReuse, fixed)
 
 				dedupetest.TerminateAsOperator(t, w.Dedupe(), keyOf("k"))
-				late := h.cloud.keyed("k", bad)
-				h.cloud.keyed("k-2", fixed)
-				h.cloud.keyed("k-2", fixed)
+				late := h.cloud.sendKeyed("k", bad)
+				h.cloud.sendKeyed("k-2", fixed)
+				h.cloud.sendKeyed("k-2", fixed)
 				elapse(time.Minute)
 				w.Stop()
 				if got := h.FirstEvent(late).Reason; got != deadletter.Terminated {
@@ -189,7 +189,7 @@ func TestCorrectedMessage(t *testing.T) {
 // Messages without a usable key are not treated as duplicates of each other. Each is dead-lettered separately.
 // Reported elsewhere: messages without a key shared one record, and got the first one's result.
 // https://github.com/aws-powertools/powertools-lambda-typescript/issues/1501
-func TestNoKey(t *testing.T) {
+func TestMessagesWithoutKeyAreDeadLetteredSeparately(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		for i := range 3 {
 			h.cloud.send(fmt.Sprintf(`{"amount":%d}`, i), nil)
@@ -218,7 +218,7 @@ func TestNoKey(t *testing.T) {
 // Keys that are blank, padded or quoted, or that contain unsafe characters, are rejected. They never touch the record
 // of the valid key that they resemble.
 // Reported elsewhere: blank and padded keys were accepted. https://github.com/josipmusa/idempotency4j/issues/20
-func TestMalformedKeys(t *testing.T) {
+func TestMalformedKeysAreDeadLettered(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		blank := []string{" ", "\t", "\n", "\u00a0", "\u200b"}
 		bad := []string{
@@ -226,9 +226,9 @@ func TestMalformedKeys(t *testing.T) {
 			"abc\u200b", "a\u202ebc",
 		}
 		for i, k := range append(append([]string{}, blank...), bad...) {
-			h.cloud.keyed(k, fmt.Sprintf(`{"amount":%d}`, i))
+			h.cloud.sendKeyed(k, fmt.Sprintf(`{"amount":%d}`, i))
 		}
-		h.cloud.keyed("abc", `{"amount":99}`)
+		h.cloud.sendKeyed("abc", `{"amount":99}`)
 		h.RunWorkerFor(time.Minute)
 		if ids := h.IDsInRunOrder(); len(ids) != 1 || ids[0] != "abc" {
 			t.Errorf("ran %q, want abc only", ids)
@@ -247,14 +247,14 @@ func TestMalformedKeys(t *testing.T) {
 	})
 }
 
-func TestEachVisibleKeyRunsOnceAsItIs(t *testing.T) {
+func TestPrintableKeysAreNotNormalized(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		keys := []string{
 			"abc", "ABC", "abc#1", "abc%231", "abc;1", "../abc", "a b", "a  b", `a"b`, "é", "e\u0301",
 			strings.Repeat("\U0001F600", 255),
 		}
 		for _, k := range slices.Concat(keys, keys) {
-			h.cloud.keyed(k, `{"amount":1}`)
+			h.cloud.sendKeyed(k, `{"amount":1}`)
 		}
 		h.RunWorkerFor(time.Minute)
 		for _, k := range keys {
@@ -265,7 +265,7 @@ func TestEachVisibleKeyRunsOnceAsItIs(t *testing.T) {
 
 // Tenants never see each other's records; a message without a tenant is rejected.
 // Reported elsewhere: one tenant received another's stored result. https://github.com/kortix-ai/suna/pull/5267
-func TestTenants(t *testing.T) {
+func TestTenantsDoNotShareRecords(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Tenant = consumer.TenantAttribute("Tenant")
 		var mu sync.Mutex
@@ -277,11 +277,11 @@ func TestTenants(t *testing.T) {
 			return fmt.Sprint("secret of ", op.Key().Tenant, o.Amount), nil
 		}
 		w := h.StartWorker()
-		h.cloud.keyed("1", `{"amount":1}`, "Tenant", "A")
+		h.cloud.sendKeyed("1", `{"amount":1}`, "Tenant", "A")
 		elapse(time.Second)
-		h.cloud.keyed("1", `{"amount":1}`, "Tenant", "B")
-		h.cloud.keyed("1", `{"amount":2}`, "Tenant", "C")
-		h.cloud.keyed("1", `{"amount":7}`)
+		h.cloud.sendKeyed("1", `{"amount":1}`, "Tenant", "B")
+		h.cloud.sendKeyed("1", `{"amount":2}`, "Tenant", "C")
+		h.cloud.sendKeyed("1", `{"amount":7}`)
 		elapse(5 * time.Second)
 		w.Stop()
 		for tenant, amount := range map[string]int{"A": 1, "B": 1, "C": 2} {
@@ -305,7 +305,7 @@ func TestTenants(t *testing.T) {
 // failure in one does not affect the other.
 // Reported elsewhere: an event meant for two consumers ran in only one.
 // https://github.com/tiana-code/fincore-engine/pull/203
-func TestOneEventForTwoConsumers(t *testing.T) {
+func TestTwoConsumersHandleSameEventIndependently(t *testing.T) {
 	inCloud(t, func(t *testing.T, charge *harness) {
 		email := newHarness(t)
 		email.Operation = "email"
@@ -315,8 +315,8 @@ func TestOneEventForTwoConsumers(t *testing.T) {
 		}
 		w1, w2 := charge.StartWorker(), email.StartWorker()
 		for range 2 { // The second round sends duplicates.
-			charge.cloud.keyed("k", `{"amount":1}`)
-			email.cloud.keyed("k", `{"amount":1}`)
+			charge.cloud.sendKeyed("k", `{"amount":1}`)
+			email.cloud.sendKeyed("k", `{"amount":1}`)
 			elapse(5 * time.Second)
 		}
 		w1.Stop()
@@ -331,12 +331,12 @@ func TestOneEventForTwoConsumers(t *testing.T) {
 
 // A republished request has a new message ID but the same key, so it is a duplicate.
 // Reported elsewhere: a republished message got a new id and ran again. https://github.com/JasperFx/wolverine/pull/4183
-func TestRepublishedIntent(t *testing.T) {
+func TestRepublishedMessageIsSkippedAsDuplicate(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		w := h.StartWorker()
-		first := h.cloud.keyed("k", `{"amount":1}`)
+		first := h.cloud.sendKeyed("k", `{"amount":1}`)
 		elapse(time.Second)
-		second := h.cloud.keyed("k", `{"amount":1}`)
+		second := h.cloud.sendKeyed("k", `{"amount":1}`)
 		h.cloud.send(`{"amount":3}`, nil)
 		elapse(time.Second)
 		w.Stop()

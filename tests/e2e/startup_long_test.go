@@ -26,9 +26,9 @@ import (
 	"github.com/claimonce/claimonce/store/s3blob"
 )
 
-// issuer returns the URL of a fake credential service that always responds with status. If status is 0, the service
+// credentialServer returns the URL of a fake credential service that always responds with status. If status is 0, the service
 // refuses connections.
-func issuer(t *testing.T, status int) string {
+func credentialServer(t *testing.T, status int) string {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(status)
@@ -40,7 +40,7 @@ func issuer(t *testing.T, status int) string {
 	return server.URL
 }
 
-func TestOnlyMissingOrRejectedCredentialsEndAStart(t *testing.T) {
+func TestCredentialErrorIsFatalOnlyIfMissingOrRejected(t *testing.T) {
 	const container, instance = "AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_EC2_METADATA_SERVICE_ENDPOINT"
 	for name, c := range map[string]struct {
 		service string
@@ -55,7 +55,7 @@ func TestOnlyMissingOrRejectedCredentialsEndAStart(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			basetest.SetIsolatedAWSEnv(t, map[string]string{
-				"AWS_REGION": "eu-west-1", "AWS_EC2_METADATA_DISABLED": "false", c.service: issuer(t, c.status),
+				"AWS_REGION": "eu-west-1", "AWS_EC2_METADATA_DISABLED": "false", c.service: credentialServer(t, c.status),
 			})
 			for part, check := range map[string]func(context.Context) error{
 				"queue":  sqs.Queue("https://sqs.eu-west-1.amazonaws.com/123456789012/refunds").Check,
@@ -92,7 +92,7 @@ func TestWorkerRunsInFIPSOnlyMode(t *testing.T) {
 	t.Cleanup(func() { _ = listener.Close() })
 	c := newCloud(t, server, "work")
 	replies := c.makeQueue("replies", nil)
-	c.keyed("refund-1", `{}`)
+	c.sendKeyed("refund-1", `{}`)
 	c.send(`{}`, nil)
 
 	pointSDKAt(t, listener.URL(), "a secret that is long enough for FIPS")

@@ -26,7 +26,7 @@ import (
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
-func TestOnlyASetupFaultEndsTheStart(t *testing.T) {
+func TestOnlyMisconfigurationAbortsStartup(t *testing.T) {
 	for code, want := range map[string]error{
 		"ThrottlingException": nil, "ProvisionedThroughputExceededException": nil, "RequestLimitExceeded": nil,
 		"InternalServerError": nil, "TransactionConflictException": nil,
@@ -54,7 +54,7 @@ func (h *harness) wantStart(t *testing.T, code string, want error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.cloud.keyed("k", `{"amount":1}`)
+	h.cloud.sendKeyed("k", `{"amount":1}`)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
 	if err := c.Run(ctx); !errors.Is(err, want) {
@@ -65,7 +65,7 @@ func (h *harness) wantStart(t *testing.T, code string, want error) {
 	}
 }
 
-func TestBusyCredentialServiceIsNoMisconfiguration(t *testing.T) {
+func TestBusyCredentialServiceIsNotMisconfiguration(t *testing.T) {
 	for cause, want := range map[error]bool{
 		&smithy.GenericAPIError{Code: "Throttling"}: false,
 		&smithyhttp.ResponseError{
@@ -77,7 +77,7 @@ func TestBusyCredentialServiceIsNoMisconfiguration(t *testing.T) {
 			h.cloud.cfg.Credentials = aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
 				return aws.Credentials{}, cause
 			})
-			h.cloud.use(h.cloud.server.Client())
+			h.cloud.useHTTPClient(h.cloud.server.Client())
 			if err := h.NewConsumer().Check(t.Context()); err == nil || errors.Is(err, queue.ErrMisconfigured) != want {
 				t.Errorf("got %v, want a configuration error: %v", err, want)
 			}
@@ -85,10 +85,10 @@ func TestBusyCredentialServiceIsNoMisconfiguration(t *testing.T) {
 	}
 }
 
-// creating is an HTTP client that rewrites responses so that every table has the status CREATING.
-type creating struct{ base *http.Client }
+// creatingTableClient is an HTTP client that rewrites responses so that every table has the status CREATING.
+type creatingTableClient struct{ base *http.Client }
 
-func (c creating) Do(r *http.Request) (*http.Response, error) {
+func (c creatingTableClient) Do(r *http.Request) (*http.Response, error) {
 	res, err := c.base.Do(r)
 	if err != nil {
 		return nil, err
@@ -100,9 +100,9 @@ func (c creating) Do(r *http.Request) (*http.Response, error) {
 	return res, err
 }
 
-func TestTableBeingCreatedIsNoMisconfiguration(t *testing.T) {
+func TestTableBeingCreatedIsNotMisconfiguration(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
-		h.cloud.use(creating{h.cloud.server.Client()})
+		h.cloud.useHTTPClient(creatingTableClient{h.cloud.server.Client()})
 		err := h.NewConsumer().Check(t.Context())
 		if err == nil || errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), "CREATING") {
 			t.Errorf("got %v, want a transient error that mentions the status", err)
@@ -110,7 +110,7 @@ func TestTableBeingCreatedIsNoMisconfiguration(t *testing.T) {
 	})
 }
 
-func TestWorkerReportsEachProblemOfQueueAndTableOnce(t *testing.T) {
+func TestWorkerReportsEachQueueAndTableProblemOnce(t *testing.T) {
 	server, err := awstest.New().Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -148,7 +148,7 @@ func pointSDKAt(t *testing.T, endpoint, secret string) {
 	})
 }
 
-func TestTransactionOnAnotherStoreStopsEveryWorker(t *testing.T) {
+func TestTransactionForWrongStoreTypeStopsEveryWorker(t *testing.T) {
 	t.Parallel()
 	for _, join := range []func(context.Context, *dedupe.Operation) (string, error){
 		func(_ context.Context, op *dedupe.Operation) (string, error) { return "", dynamo.Tx(op) },

@@ -15,7 +15,7 @@ import (
 // A shutdown cancels twenty handlers whose side effects may already have started. The operations are neither marked as
 // failed nor blindly rerun. Instead, the next worker's reconciler looks them up. Every message is eventually acked, and
 // the interrupted runs do not count as attempts.
-func TestShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
+func TestCallsInterruptedByShutdownAreReconciled(t *testing.T) {
 	for name, paid := range map[string]func(i int) bool{
 		"all paid":  func(int) bool { return true },
 		"half paid": func(i int) bool { return i%2 == 0 },
@@ -37,7 +37,7 @@ func TestShutdownAfterTheEffectBeganInTheCloud(t *testing.T) {
 				})
 				ids := make([]string, n)
 				for i := range n {
-					ids[i] = h.cloud.keyed(fmt.Sprint("k", i), fmt.Sprintf(`{"amount":%d}`, i))
+					ids[i] = h.cloud.sendKeyed(fmt.Sprint("k", i), fmt.Sprintf(`{"amount":%d}`, i))
 				}
 				w := h.StartWorker()
 				elapse(10 * time.Second)

@@ -17,11 +17,11 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// unaware is an HTTP client whose requests keep running on the server after the caller cancels them, as an SQS long
+// detachedClient is an HTTP client whose requests keep running on the server after the caller cancels them, as an SQS long
 // poll does.
-type unaware struct{ base *http.Client }
+type detachedClient struct{ base *http.Client }
 
-func (u unaware) Do(r *http.Request) (*http.Response, error) {
+func (u detachedClient) Do(r *http.Request) (*http.Response, error) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return nil, err
@@ -42,17 +42,17 @@ func (u unaware) Do(r *http.Request) (*http.Response, error) {
 	}
 }
 
-func TestCleanStopHidesNoMessage(t *testing.T) {
+func TestGracefulShutdownLeavesNoMessageInvisible(t *testing.T) {
 	t.Parallel()
 	for _, drain := range []time.Duration{0, time.Second} {
 		inCloud(t, func(t *testing.T, h *harness) {
 			h.Config.DrainTimeout = drain
-			h.cloud.use(unaware{h.cloud.server.Client()})
+			h.cloud.useHTTPClient(detachedClient{h.cloud.server.Client()})
 			w := h.StartWorker()
 			elapse(time.Second)
 			w.Cancel()
 			elapse(16 * time.Second)
-			h.cloud.keyed("late", `{}`)
+			h.cloud.sendKeyed("late", `{}`)
 			elapse(time.Second)
 			w.Stop()
 			if h.cloud.left()[0].InFlight {
@@ -63,14 +63,14 @@ func TestCleanStopHidesNoMessage(t *testing.T) {
 }
 
 // Shutdown waits for the pending poll while it drains the handlers, and gives up on the poll if SQS never responds.
-func TestStopFitsIntoThirtySeconds(t *testing.T) {
+func TestShutdownFinishesWithinThirtySeconds(t *testing.T) {
 	t.Parallel()
 	for _, work := range []time.Duration{0, 14 * time.Second} {
 		inCloud(t, func(t *testing.T, h *harness) {
 			h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 				return "done", wait(ctx, 21*time.Second+work)
 			}
-			h.cloud.keyed("k", `{}`)
+			h.cloud.sendKeyed("k", `{}`)
 			w := h.StartWorker()
 			elapse(time.Second)
 			h.cloud.server.Inject(awstest.Delay("ReceiveMessage", time.Hour, 0))
@@ -84,14 +84,14 @@ func TestStopFitsIntoThirtySeconds(t *testing.T) {
 }
 
 // If the stalled visibility extension outlives Run, synctest fails the test.
-func TestStopDoesNotWaitToExtendADeletedMessage(t *testing.T) {
+func TestShutdownDoesNotWaitToExtendDeletedMessage(t *testing.T) {
 	t.Parallel()
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.access.WaitTime = time.Second
 		h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			return "done", wait(ctx, 11*time.Second) // The extension is due after 10 s.
 		}
-		h.cloud.keyed("k", `{}`)
+		h.cloud.sendKeyed("k", `{}`)
 		h.cloud.server.Inject(awstest.Delay("ChangeMessageVisibilityBatch", time.Hour, 0).Once())
 		w := h.StartWorker()
 		elapse(12 * time.Second)
@@ -107,14 +107,14 @@ func TestStopDoesNotWaitToExtendADeletedMessage(t *testing.T) {
 // a redrive runs it again.
 // Reported elsewhere: each deploy killed running jobs and dead-lettered their messages.
 // https://github.com/cashapp/misk/pull/3892
-func TestStopWhereTheQueueAllowsOneReceive(t *testing.T) {
+func TestShutdownOnLastReceiveFinishesOrDeadLettersMessage(t *testing.T) {
 	for grace, runs := range map[time.Duration]int{10 * time.Second: 1, time.Second: 2} {
 		t.Run(grace.String(), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
-				h.cloud.maxReceives(1)
+				h.cloud.setMaxReceives(1)
 				h.Config.DrainTimeout, h.Config.Dedupe.MaxAttempts = grace, 1
 				h.Handle = workertest.SlowHandler(3 * time.Second)
-				h.cloud.keyed("k", `{"amount":1}`)
+				h.cloud.sendKeyed("k", `{"amount":1}`)
 				w := h.StartWorker()
 				elapse(time.Second)
 				w.Stop()
@@ -143,7 +143,7 @@ func TestStopWhereTheQueueAllowsOneReceive(t *testing.T) {
 // visibility timeout.
 // Reported elsewhere: a long poll returned after shutdown, and its messages stayed hidden.
 // https://github.com/ruby-shoryuken/shoryuken/issues/677
-func TestPollThatReturnsAfterTheStop(t *testing.T) {
+func TestMessagesReceivedDuringShutdownAreRequeuedImmediately(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.access.VisibilityTimeout = 10 * time.Minute
 		h.Config.DrainTimeout = 5 * time.Second
@@ -155,7 +155,7 @@ func TestPollThatReturnsAfterTheStop(t *testing.T) {
 		var keys []string
 		for i := range 10 {
 			keys = append(keys, fmt.Sprint("k", i))
-			h.cloud.keyed(keys[i], `{"amount":1}`)
+			h.cloud.sendKeyed(keys[i], `{"amount":1}`)
 		}
 		if took := <-stopped; took > 5*time.Second {
 			t.Errorf("shutdown took %v", took)
@@ -178,7 +178,7 @@ func TestPollThatReturnsAfterTheStop(t *testing.T) {
 // not count as a failure, so the next worker completes all of them even though MaxAttempts is 1.
 // Reported elsewhere: handlers canceled by a shutdown were counted as failed.
 // https://github.com/dapr/components-contrib/issues/4281
-func TestShutdownIsNoFailureInTheCloud(t *testing.T) {
+func TestCancellationByShutdownDoesNotCountAsAttempt(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for _, mode := range []store.RecoveryMode{store.Rerun, store.RerunUnlessStarted} {
 		for name, result := range map[string]func(context.Context) error{
@@ -196,13 +196,13 @@ func TestShutdownIsNoFailureInTheCloud(t *testing.T) {
 							if op.Attempt() != 1 {
 								t.Errorf("got attempt %d after shutdown, want 1", op.Attempt())
 							}
-							return chargeEnds(ctx, op, nil)
+							return chargeReturning(ctx, op, nil)
 						}
 						<-ctx.Done()
 						return "", result(ctx)
 					}
 					for i := range n {
-						h.cloud.keyed(fmt.Sprint("k", i), `{"amount":1}`)
+						h.cloud.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
 					}
 					w := h.StartWorker()
 					elapse(10 * time.Second)

@@ -28,14 +28,14 @@ import (
 // recognize the existing claim as its own.
 // Reported elsewhere: a retried conditional write collided with its own first attempt.
 // https://github.com/aws/aws-sdk-java/issues/2667
-func TestLostResponseOfTheClaim(t *testing.T) {
+func TestWorkerRecognizesOwnClaimAfterLostResponse(t *testing.T) {
 	for _, lost := range []int{1, 2, 3, 5} { // enough to exercise both the SDK's retries and the engine's
 		t.Run(fmt.Sprint(lost, " lost"), func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
 				drop := awstest.DropResponse("PutItem")
 				drop.Times = lost
 				h.cloud.server.Inject(drop)
-				id := h.cloud.keyed("k", `{"amount":1}`)
+				id := h.cloud.sendKeyed("k", `{"amount":1}`)
 				h.RunWorkerFor(30 * time.Second)
 				h.WantRuns("k", 1)
 				es := h.EventsFor(id)
@@ -55,10 +55,10 @@ func TestLostResponseOfTheClaim(t *testing.T) {
 // replaces it in a single write.
 // Reported elsewhere: TTL ran late, so expired items were still found.
 // https://github.com/pallets-eco/flask-session/issues/240
-func TestExpiredItemStillThere(t *testing.T) {
+func TestExpiredItemIsReplacedBeforeTTLDeletesIt(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		day := 24 * time.Hour
-		h.cloud.keyed("k", `{"amount":1}`)
+		h.cloud.sendKeyed("k", `{"amount":1}`)
 		h.RunWorkerFor(time.Second)
 		elapse(29*day + time.Minute) // the window, plus margins and rounding
 		if rec, err := engine.FromClient(h.NewConsumer().Dedupe()).Load(t.Context(), keyOf("k")); err != nil ||
@@ -71,8 +71,8 @@ func TestExpiredItemStillThere(t *testing.T) {
 		h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			return "again", wait(ctx, time.Second)
 		}
-		h.cloud.keyed("k", `{"amount":2}`) // The key may now be used for a different request.
-		h.cloud.keyed("k", `{"amount":2}`)
+		h.cloud.sendKeyed("k", `{"amount":2}`) // The key may now be used for a different request.
+		h.cloud.sendKeyed("k", `{"amount":2}`)
 		one, two := h.StartWorker(), h.StartWorker()
 		elapse(time.Minute)
 		one.Stop()
@@ -87,13 +87,13 @@ func TestExpiredItemStillThere(t *testing.T) {
 }
 
 // A record keeps deduplicating messages until the last second of the window.
-func TestItemThatIsNotExpiredYet(t *testing.T) {
+func TestRecordDeduplicatesUntilEndOfWindow(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.access.WaitTime = time.Second // Keep polls short, because shutdown waits for them.
-		h.cloud.keyed("k", `{"amount":1}`)
+		h.cloud.sendKeyed("k", `{"amount":1}`)
 		h.RunWorkerFor(time.Second)
 		elapse(29*24*time.Hour - 2*time.Second)
-		h.cloud.keyed("k", `{"amount":1}`)
+		h.cloud.sendKeyed("k", `{"amount":1}`)
 		h.RunWorkerFor(time.Second)
 		h.WantRuns("k", 1)
 		h.cloud.wantEmpty()
@@ -103,9 +103,9 @@ func TestItemThatIsNotExpiredYet(t *testing.T) {
 // Another program writes expires_at in milliseconds, which puts it 50,000 years in the future. The worker rejects the
 // value and requeues the message with an error that mentions the attribute, while other keys are unaffected. Once the
 // item is deleted, the message runs.
-func TestForeignExpiryHoldsUpItsOwnKeyOnly(t *testing.T) {
+func TestInvalidExpiryBlocksOnlyItsOwnKey(t *testing.T) {
 	inCloud(t, func(t *testing.T, r *harness) {
-		r.cloud.keyed("bad", `{"amount":1}`)
+		r.cloud.sendKeyed("bad", `{"amount":1}`)
 		r.RunWorkerFor(time.Second)
 		table, id := aws.String(table), &types.AttributeValueMemberS{Value: keyOf("bad").StoreID()}
 		_, err := r.cloud.dynamo.UpdateItem(t.Context(), &dynamodb.UpdateItemInput{
@@ -118,10 +118,10 @@ func TestForeignExpiryHoldsUpItsOwnKeyOnly(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		again := r.cloud.keyed("bad", `{"amount":1}`)
+		again := r.cloud.sendKeyed("bad", `{"amount":1}`)
 		w := r.StartWorker()
 		for i := range 30 {
-			r.cloud.keyed(fmt.Sprint("k", i), `{"amount":1}`)
+			r.cloud.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
 			elapse(10 * time.Second)
 			r.WantRuns(fmt.Sprint("k", i), 1)
 		}
@@ -150,7 +150,7 @@ func TestForeignExpiryHoldsUpItsOwnKeyOnly(t *testing.T) {
 // retries, and every operation must still run once.
 // Reported elsewhere: all operations shared one partition key, which was throttled.
 // https://github.com/aws-powertools/powertools-lambda-typescript/issues/3781
-func TestThrottledTable(t *testing.T) {
+func TestTableThrottlingDoesNotConsumeAttempts(t *testing.T) {
 	basetest.SkipIfShort(t)
 	inCloud(t, func(t *testing.T, h *harness) {
 		const messages = 300
@@ -163,7 +163,7 @@ func TestThrottledTable(t *testing.T) {
 		h.cloud.server.Inject(throttled)
 		ids := map[string]bool{}
 		for i := range messages {
-			h.cloud.keyed(fmt.Sprint("k", i), `{"amount":1}`)
+			h.cloud.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
 			ids[keyOf(fmt.Sprint("k", i)).StoreID()] = true
 		}
 		if len(ids) != messages {
@@ -189,7 +189,7 @@ func TestThrottledTable(t *testing.T) {
 // and region.
 // Reported elsewhere: a missing table was ignored, and everything ran without protection.
 // https://github.com/useautumn/autumn/pull/2551
-func TestNoTableAtTheStart(t *testing.T) {
+func TestMissingTableFailsStartup(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.dropTable()
 		h.cloud.server.ResetCalls()
@@ -203,7 +203,7 @@ func TestNoTableAtTheStart(t *testing.T) {
 	})
 }
 
-func TestNoQueueAtTheStart(t *testing.T) {
+func TestMissingQueueFailsStartup(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.queue += "-missing"
 		err := h.NewConsumer().Run(t.Context())
@@ -214,17 +214,17 @@ func TestNoQueueAtTheStart(t *testing.T) {
 }
 
 // While the worker is running, the table is deleted or access to it is revoked.
-func TestTableGoneMidRun(t *testing.T) {
+func TestWorkerStopsPollingWhileTableIsInaccessible(t *testing.T) {
 	for _, denied := range []bool{false, true} {
 		t.Run(map[bool]string{false: "removed", true: "access denied"}[denied], func(t *testing.T) {
 			inCloud(t, func(t *testing.T, r *harness) {
 				w := r.StartWorker()
-				r.cloud.keyed("before", `{"amount":1}`)
+				r.cloud.sendKeyed("before", `{"amount":1}`)
 				elapse(time.Second)
 				fix := r.breakTable(denied)
 				elapse(time.Second)
 				for i := range 12 {
-					r.cloud.keyed(fmt.Sprint("k", i), `{"amount":1}`)
+					r.cloud.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
 				}
 				r.cloud.server.ResetCalls()
 				elapse(10 * time.Minute)

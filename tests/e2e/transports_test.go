@@ -24,8 +24,8 @@ import (
 
 const overSQS, overKafka = "SQS", "Kafka"
 
-// both is a fixture with one SQS consumer and one Kafka consumer, which share a table and an operation name.
-type both struct {
+// dualTransport is a fixture with one SQS consumer and one Kafka consumer, which share a table and an operation name.
+type dualTransport struct {
 	*cloud
 
 	brokers []string
@@ -37,7 +37,7 @@ type both struct {
 	deadLetters []consumer.Event
 }
 
-func onBoth(t *testing.T, f func(t *testing.T, b *both)) {
+func onSQSAndKafka(t *testing.T, f func(t *testing.T, b *dualTransport)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		var network kfake.VirtualNetwork
@@ -47,7 +47,7 @@ func onBoth(t *testing.T, f func(t *testing.T, b *both)) {
 			t.Fatal(err)
 		}
 		defer broker.Close()
-		f(t, &both{
+		f(t, &dualTransport{
 			cloud: newCloud(t, awstest.New(), "work"), brokers: broker.ListenAddrs(),
 			options: []kgo.Opt{kgo.Dialer(network.DialContext), kgo.DisableClientMetrics()},
 			ran:     map[string][]string{}, replayed: map[string][]string{},
@@ -56,7 +56,7 @@ func onBoth(t *testing.T, f func(t *testing.T, b *both)) {
 }
 
 // start starts the SQS and Kafka consumers.
-func (b *both) start(h consumer.Handler) (stop func()) {
+func (b *dualTransport) start(h consumer.Handler) (stop func()) {
 	b.t.Helper()
 	topic := kafka.Topic("work", kafka.Config{
 		Brokers: b.brokers, Group: "g", DeadLetter: "dead", Options: b.options,
@@ -69,7 +69,7 @@ func (b *both) start(h consumer.Handler) (stop func()) {
 	}
 }
 
-func (b *both) service(transport string, source queue.Source, h consumer.Handler) *worker {
+func (b *dualTransport) service(transport string, source queue.Source, h consumer.Handler) *worker {
 	b.t.Helper()
 	c, err := workertest.NewConsumer(workertest.Operation, source, b.records(), h, consumer.Config{
 		Recovery: dedupe.AtMostOnce(),
@@ -93,7 +93,7 @@ func (b *both) service(transport string, source queue.Source, h consumer.Handler
 }
 
 // toTopic sends one record for each key.
-func (b *both) toTopic(body string, keys ...string) {
+func (b *dualTransport) toTopic(body string, keys ...string) {
 	b.t.Helper()
 	producer, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(b.brokers...)}, b.options...)...)
 	if err != nil {
@@ -112,10 +112,10 @@ func (b *both) toTopic(body string, keys ...string) {
 	}
 }
 
-func (b *both) toQueue(body string, keys ...string) {
+func (b *dualTransport) toQueue(body string, keys ...string) {
 	b.t.Helper()
 	for _, key := range keys {
-		b.keyed(key, body)
+		b.sendKeyed(key, body)
 	}
 }
 
@@ -123,7 +123,7 @@ func (b *both) toQueue(body string, keys ...string) {
 // and the other is skipped as a duplicate.
 func TestOneOperationOverTwoTransportsRunsOnce(t *testing.T) {
 	basetest.SkipIfShort(t)
-	onBoth(t, func(t *testing.T, b *both) {
+	onSQSAndKafka(t, func(t *testing.T, b *dualTransport) {
 		const each = 100
 		var sqsFirst, kafkaFirst, atOnce []string
 		for i := range each {
@@ -158,7 +158,7 @@ func TestOneOperationOverTwoTransportsRunsOnce(t *testing.T) {
 
 // wantFirst checks that each key ran on one transport and was skipped on the other. If transport is not empty, it must
 // be the one on which the handler ran.
-func (b *both) wantFirst(transport string, keys ...string) {
+func (b *dualTransport) wantFirst(transport string, keys ...string) {
 	b.t.Helper()
 	if len(keys) == 0 {
 		b.t.Error("got no keys to check, want at least one")
@@ -175,7 +175,7 @@ func (b *both) wantFirst(transport string, keys ...string) {
 }
 
 // A fingerprint does not depend on the transport, whether it covers JSON or raw bytes.
-func TestOneRequestHasOneFingerprintOverTwoTransports(t *testing.T) {
+func TestFingerprintDoesNotDependOnTransport(t *testing.T) {
 	for name, h := range map[string]consumer.Handler{
 		"JSON": consumer.JSON(func(context.Context, *dedupe.Operation, order) (string, error) { return "done", nil }),
 		"bytes": consumer.Raw(func(context.Context, *dedupe.Operation, *queue.Message) (dedupe.Result, error) {
@@ -183,7 +183,7 @@ func TestOneRequestHasOneFingerprintOverTwoTransports(t *testing.T) {
 		}),
 	} {
 		t.Run(name, func(t *testing.T) {
-			onBoth(t, func(t *testing.T, b *both) {
+			onSQSAndKafka(t, func(t *testing.T, b *dualTransport) {
 				stop := b.start(h)
 				const body = `{"amount":7,"note":"für 10 € · ✓"}`
 				b.toQueue(body, "one")

@@ -22,21 +22,21 @@ import (
 
 // The handler's only side effect is a write in the transaction that completes the record. The write is applied once, no
 // matter how many responses are lost.
-func TestTxWhoseResponsesAreLost(t *testing.T) {
+func TestTxIsAppliedOnceWhenResponsesAreLost(t *testing.T) {
 	for _, lost := range []int{0, 1, 4, 10} {
 		inCloud(t, func(t *testing.T, h *harness) {
 			h.Config.Dedupe.Transactional = true
-			h.cloud.makeEntries()
+			h.cloud.makeBalancesTable()
 			h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
-				return "booked", book(op)
+				return "booked", creditBalance(op)
 			}
 			drop := awstest.DropResponse("TransactWriteItems")
 			drop.Times = lost
 			if lost > 0 {
 				h.cloud.server.Inject(drop)
 			}
-			h.cloud.keyed("k", `{"amount":1}`)
-			h.cloud.keyed("k", `{"amount":1}`)
+			h.cloud.sendKeyed("k", `{"amount":1}`)
+			h.cloud.sendKeyed("k", `{"amount":1}`)
 			h.RunWorkerFor(5 * time.Minute)
 			h.WantRuns("k", 1)
 			h.cloud.wantState(keyOf("k"), store.StateCompleted)
@@ -46,13 +46,13 @@ func TestTxWhoseResponsesAreLost(t *testing.T) {
 	}
 }
 
-// entries is the name of the application table that the handler updates in its transaction.
-const entries = "balances"
+// balancesTable is the name of the application table that the handler updates in its transaction.
+const balancesTable = "balances"
 
-func (c *cloud) makeEntries() {
+func (c *cloud) makeBalancesTable() {
 	c.t.Helper()
 	_, err := c.dynamo.CreateTable(c.t.Context(), &dynamodb.CreateTableInput{
-		TableName: aws.String(entries), BillingMode: ddb.BillingModePayPerRequest,
+		TableName: aws.String(balancesTable), BillingMode: ddb.BillingModePayPerRequest,
 		KeySchema: []ddb.KeySchemaElement{{AttributeName: aws.String("id"), KeyType: ddb.KeyTypeHash}},
 		AttributeDefinitions: []ddb.AttributeDefinition{
 			{AttributeName: aws.String("id"), AttributeType: ddb.ScalarAttributeTypeS},
@@ -67,10 +67,10 @@ func entryKey() map[string]ddb.AttributeValue {
 	return map[string]ddb.AttributeValue{"id": &ddb.AttributeValueMemberS{Value: "anna"}}
 }
 
-// book adds 7 to anna's balance in the transaction that completes op.
-func book(op *dedupe.Operation) error {
+// creditBalance adds 7 to anna's balance in the transaction that completes op.
+func creditBalance(op *dedupe.Operation) error {
 	return dynamo.Tx(op, ddb.TransactWriteItem{Update: &ddb.Update{
-		TableName: aws.String(entries), Key: entryKey(), UpdateExpression: aws.String("ADD amount :n"),
+		TableName: aws.String(balancesTable), Key: entryKey(), UpdateExpression: aws.String("ADD amount :n"),
 		ExpressionAttributeValues: map[string]ddb.AttributeValue{":n": &ddb.AttributeValueMemberN{Value: "7"}},
 	}})
 }
@@ -78,7 +78,7 @@ func book(op *dedupe.Operation) error {
 func (c *cloud) wantBalance(want string) {
 	c.t.Helper()
 	out, err := c.dynamo.GetItem(c.t.Context(), &dynamodb.GetItemInput{
-		TableName: aws.String(entries), Key: entryKey(), ConsistentRead: aws.Bool(true),
+		TableName: aws.String(balancesTable), Key: entryKey(), ConsistentRead: aws.Bool(true),
 	})
 	if err != nil {
 		c.t.Fatal(err)
@@ -92,29 +92,29 @@ func (c *cloud) wantBalance(want string) {
 	}
 }
 
-// deathbed is an HTTP client that simulates a worker crashing as it sends its first transaction. The worker gets no
+// crashOnTxClient is an HTTP client that simulates a worker crashing as it sends its first transaction. The worker gets no
 // responses from then on, but the transaction may still reach DynamoDB.
-type deathbed struct {
-	plug
+type crashOnTxClient struct {
+	breakableConn
 	lands  bool          // whether the transaction reaches DynamoDB
 	after  time.Duration // how long the transaction takes to arrive
 	once   sync.Once
 	landed sync.WaitGroup
 }
 
-func (d *deathbed) Do(r *http.Request) (*http.Response, error) {
+func (d *crashOnTxClient) Do(r *http.Request) (*http.Response, error) {
 	if strings.HasSuffix(r.Header.Get("X-Amz-Target"), ".TransactWriteItems") {
 		d.once.Do(func() {
-			d.pull()
+			d.disconnect()
 			if d.lands {
 				d.land(r)
 			}
 		})
 	}
-	return d.plug.Do(r)
+	return d.breakableConn.Do(r)
 }
 
-func (d *deathbed) land(r *http.Request) {
+func (d *crashOnTxClient) land(r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return
@@ -136,14 +136,14 @@ func (d *deathbed) land(r *http.Request) {
 	d.landed.Go(send)
 }
 
-// startDying starts a worker that uses d as its HTTP client.
-func (h *harness) startDying(d *deathbed) *worker {
+// startCrashingOnTx starts a worker that uses d as its HTTP client.
+func (h *harness) startCrashingOnTx(d *crashOnTxClient) *worker {
 	h.T.Helper()
 	c := h.cloud
 	defer func() { h.cloud = c }()
 	d.base, d.cut = c.server.Client(), make(chan struct{})
 	own := *c
-	own.use(d)
+	own.useHTTPClient(d)
 	h.cloud = &own
 	return h.StartWorker()
 }
@@ -151,7 +151,7 @@ func (h *harness) startDying(d *deathbed) *worker {
 // A worker is killed after its handler returns, while it is committing. The balance must be updated exactly once,
 // whether the transaction is lost, commits without the worker's knowledge, or arrives during or after another worker's
 // run.
-func TestTogetherOfAKilledWorker(t *testing.T) {
+func TestTxIsAppliedOnceWhenWorkerIsKilled(t *testing.T) {
 	for name, c := range map[string]struct {
 		lands bool
 		after time.Duration
@@ -164,7 +164,7 @@ func TestTogetherOfAKilledWorker(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
-				h.cloud.makeEntries()
+				h.cloud.makeBalancesTable()
 				h.Config.Dedupe.Transactional = true
 				h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 					if h.RunCount("k") > 1 {
@@ -172,18 +172,18 @@ func TestTogetherOfAKilledWorker(t *testing.T) {
 							return "", err
 						}
 					}
-					return "booked", book(op)
+					return "booked", creditBalance(op)
 				}
-				h.cloud.keyed("k", `{"amount":1}`)
-				d := &deathbed{lands: c.lands, after: c.after}
-				dead := h.startDying(d)
+				h.cloud.sendKeyed("k", `{"amount":1}`)
+				d := &crashOnTxClient{lands: c.lands, after: c.after}
+				dead := h.startCrashingOnTx(d)
 				elapse(5 * time.Second)
 				dead.Cancel()
 				defer func() { t.Logf("the killed worker exited with %v", <-dead.Done) }()
 				w := h.StartWorker()
 				elapse(20 * time.Minute)
 				d.landed.Wait()
-				h.cloud.keyed("k", `{"amount":1}`)
+				h.cloud.sendKeyed("k", `{"amount":1}`)
 				elapse(time.Minute)
 				w.Stop()
 				h.WantRuns("k", c.runs)

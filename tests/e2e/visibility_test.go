@@ -17,14 +17,14 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// hole is an HTTP client that simulates a network partition. Requests made while out is true hang until they are
+// blackholeClient is an HTTP client that simulates a network partition. Requests made while out is true hang until they are
 // canceled.
-type hole struct {
+type blackholeClient struct {
 	base *http.Client
 	out  *atomic.Bool
 }
 
-func (h hole) Do(r *http.Request) (*http.Response, error) {
+func (h blackholeClient) Do(r *http.Request) (*http.Response, error) {
 	if h.out.Load() {
 		<-r.Context().Done()
 		return nil, r.Context().Err()
@@ -34,7 +34,7 @@ func (h hole) Do(r *http.Request) (*http.Response, error) {
 
 // Worker A holds messages m1 to m3 of one group when it loses its connection to SQS, but not to the table. After the
 // visibility timeout expires, worker B dead-letters m2 and completes m3. Worker A must not run m2 after that.
-func TestWorkerCutOffFromSQSKeepsTheGroupsOrder(t *testing.T) {
+func TestWorkerCutOffFromSQSPreservesGroupOrder(t *testing.T) {
 	inFIFOCloud(t, func(t *testing.T, h *harness) {
 		h.Config.Dedupe.MaxAttempts = 2
 		var mu sync.Mutex
@@ -53,8 +53,8 @@ func TestWorkerCutOffFromSQSKeepsTheGroupsOrder(t *testing.T) {
 			return "done", nil
 		}
 		cut := *h.cloud
-		cut.use(hole{h.cloud.server.Client(), &out})
-		h.cloud.toGroup("g", "m1", "m2", "m3")
+		cut.useHTTPClient(blackholeClient{h.cloud.server.Client(), &out})
+		h.cloud.sendToGroup("g", "m1", "m2", "m3")
 		c, err := workertest.NewConsumer(workertest.Operation, cut.source(), h.cloud.records(),
 			consumer.JSON(h.CountAndHandle), h.Config)
 		if err != nil {
@@ -79,7 +79,7 @@ func TestWorkerCutOffFromSQSKeepsTheGroupsOrder(t *testing.T) {
 
 // Only the calls that extend visibility fail, and they are slow to do so. The first payment outlasts its visibility
 // timeout, while the others finish instantly and need no extension.
-func TestFIFOGroupGoesOnWhileVisibilityCallsFail(t *testing.T) {
+func TestFIFOGroupMakesProgressWhileVisibilityCallsFail(t *testing.T) {
 	t.Parallel()
 	const call = "ChangeMessageVisibilityBatch"
 	throttled, silent := awstest.Throttle(call), awstest.Delay(call, time.Hour, 0)
@@ -97,7 +97,7 @@ func TestFIFOGroupGoesOnWhileVisibilityCallsFail(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
 				keys := strings.Split("abcdefghij"[:c.messages], "")
 				h.cloud.useFIFO(strconv.Itoa(c.seconds), 100)
-				h.cloud.toGroup("anna", keys...)
+				h.cloud.sendToGroup("anna", keys...)
 				h.cloud.server.Inject(c.fault)
 				h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 					if op.Key().ID == "a" {

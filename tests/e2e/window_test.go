@@ -38,7 +38,7 @@ func TestShortWindowIsRejected(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
 				h.cloud.set(h.cloud.dead, "MessageRetentionPeriod", c.dead)
 				h.Config.Dedupe.Window = 15 * time.Minute
-				h.cloud.keyed("k", `{"amount":1}`)
+				h.cloud.sendKeyed("k", `{"amount":1}`)
 				err := h.NewConsumer().Run(t.Context())
 				if !errors.Is(err, queue.ErrMisconfigured) {
 					t.Errorf("got %v, want a configuration error", err)
@@ -67,8 +67,8 @@ func (c *cloud) set(url, name, v string) {
 }
 
 // shortWindow configures a 15-minute window with AcceptShortWindow, and returns the worker's log.
-func (h *harness) shortWindow() *page {
-	log := &page{}
+func (h *harness) shortWindow() *logBuffer {
+	log := &logBuffer{}
 	h.Config.Logger = slog.New(slog.NewTextHandler(log, nil))
 	h.Config.Dedupe.Window, h.Config.AcceptShortWindow = 15*time.Minute, "copies are harmless here"
 	return log
@@ -76,11 +76,11 @@ func (h *harness) shortWindow() *page {
 
 // With AcceptShortWindow set, the worker starts and logs the justification. A duplicate that is delivered 20 minutes
 // after it was sent is dead-lettered as too old instead of running again.
-func TestLateCopyWithTheOverride(t *testing.T) {
+func TestAcceptShortWindowDeadLettersLateDuplicate(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		log := h.shortWindow()
-		h.cloud.keyed("k", `{"amount":1}`)
-		late := h.cloud.keyed("k", `{"amount":1}`)
+		h.cloud.sendKeyed("k", `{"amount":1}`)
+		late := h.cloud.sendKeyed("k", `{"amount":1}`)
 		h.cloud.hide(t, late, 20*time.Minute)
 		w := h.StartWorker()
 		elapse(10 * time.Minute)
@@ -137,12 +137,12 @@ func (c *cloud) hide(t *testing.T, id string, d time.Duration) {
 
 // The window starts at completion, not at the claim. With a 10-minute handler and a 15-minute window, a duplicate is
 // therefore still recognized 20 minutes after the claim.
-func TestExpiryCountsFromTheCompletion(t *testing.T) {
+func TestWindowStartsAtCompletion(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.shortWindow()
 		h.Handle = workertest.SlowHandler(10 * time.Minute)
 		began := time.Now()
-		h.cloud.keyed("k", `{"amount":1}`)
+		h.cloud.sendKeyed("k", `{"amount":1}`)
 		w := h.StartWorker()
 		elapse(20 * time.Minute)
 		rec := h.cloud.wantState(keyOf("k"), store.StateCompleted)
@@ -150,7 +150,7 @@ func TestExpiryCountsFromTheCompletion(t *testing.T) {
 			t.Errorf("the record expires %v after the claim, want at least 25m (10m handler + 15m window)",
 				rec.ExpiresAt.Sub(began))
 		}
-		copied := h.cloud.keyed("k", `{"amount":1}`)
+		copied := h.cloud.sendKeyed("k", `{"amount":1}`)
 		elapse(time.Minute)
 		w.Stop()
 		h.WantRuns("k", 1)
@@ -161,11 +161,11 @@ func TestExpiryCountsFromTheCompletion(t *testing.T) {
 }
 
 // A message's age is measured from when it was sent, so it includes the queue's delivery delay.
-func TestDelayedMessageIsAsOldAsItsSending(t *testing.T) {
+func TestMessageAgeIncludesDeliveryDelay(t *testing.T) {
 	inCloud(t, func(t *testing.T, h *harness) {
 		h.cloud.set(h.cloud.queue, "DelaySeconds", "900")
 		h.shortWindow()
-		id := h.cloud.keyed("k", `{"amount":1}`)
+		id := h.cloud.sendKeyed("k", `{"amount":1}`)
 		w := h.StartWorker()
 		elapse(16 * time.Minute)
 		w.Stop()
@@ -177,7 +177,7 @@ func TestDelayedMessageIsAsOldAsItsSending(t *testing.T) {
 }
 
 // A redriven dead letter keeps its age, although SQS gives it a new timestamp.
-func TestOldDeadLetterThatIsMovedBack(t *testing.T) {
+func TestRedrivenDeadLetterKeepsItsAge(t *testing.T) {
 	for name, c := range map[string]struct {
 		after  time.Duration
 		accept string
@@ -191,7 +191,7 @@ func TestOldDeadLetterThatIsMovedBack(t *testing.T) {
 			inCloud(t, func(t *testing.T, h *harness) {
 				h.Config.AcceptOlderThanWindow = c.accept
 				h.Config.Tenant = consumer.TenantAttribute("Tenant") // This mistake dead-letters the message.
-				h.cloud.keyed("k", `{"amount":1}`)
+				h.cloud.sendKeyed("k", `{"amount":1}`)
 				h.RunWorkerFor(time.Minute)
 				h.WantNoRunsOrStoreCalls()
 				dead := h.cloud.takeDead(t)

@@ -37,7 +37,7 @@ func (h *harness) bill(n int) float64 {
 	return (float64(calls)*sqsPrice + h.server.Usage("records").Write*writePrice) / float64(n)
 }
 
-func TestBillIsThatOfALoopThatBatchesDeletes(t *testing.T) {
+func TestCostMatchesPlainLoopWithBatchedDeletes(t *testing.T) {
 	t.Parallel()
 	jobs := arrivals(600, 20, about(100*time.Millisecond))
 	var loop float64
@@ -58,7 +58,7 @@ func TestBillIsThatOfALoopThatBatchesDeletes(t *testing.T) {
 	})
 }
 
-func TestCallUnderLookupCostsTwoWrites(t *testing.T) {
+func TestCallWithLookupRecoveryCostsTwoWrites(t *testing.T) {
 	t.Parallel()
 	const jobs = 100
 	nothing := func(context.Context, reconcile.Query) (string, bool, error) { return "", false, nil }
@@ -154,7 +154,7 @@ func (h *harness) limitTable(perSecond float64) {
 }
 
 // Fifty processes share a table that is limited to four calls per second. Each job needs two calls.
-func TestIdleFleetLeavesASmallTableToTheWork(t *testing.T) {
+func TestIdleWorkersDoNotExhaustSmallTableCapacity(t *testing.T) {
 	t.Parallel()
 	const processes, jobs, perSecond = 50, 30, 4
 	const fleets, rounds = 4, 5 // Average several fleets, because random backoff makes each result vary by 20%.
@@ -189,7 +189,7 @@ func TestIdleFleetLeavesASmallTableToTheWork(t *testing.T) {
 }
 
 // docs/workers.md recommends one of these settings.
-func TestQuickTakeoverAndItsPrice(t *testing.T) {
+func TestShorterLeaseSpeedsUpTakeoverAtHigherCost(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name                      string
@@ -230,7 +230,7 @@ func TestQuickTakeoverAndItsPrice(t *testing.T) {
 			w.atMost(c.name+"dollars per million five-minute jobs", dollars-idleWrites*writePrice, c.dollars)
 		})
 		withHarness(t, s, func(w *harness) {
-			w.atLeast(c.name+"seconds of store outage that handlers tolerate", w.unnoticed(cfg).Seconds(), c.outage)
+			w.atLeast(c.name+"seconds of store outage that handlers tolerate", w.toleratedOutage(cfg).Seconds(), c.outage)
 		})
 	}
 }
@@ -261,9 +261,9 @@ func (h *harness) takeover(cfg consumer.Config, age time.Duration) time.Duration
 	return h.starts[1].Sub(killed)
 }
 
-// unnoticed starts handlers at staggered times, disconnects the store, and returns how long it takes for the first
+// toleratedOutage starts handlers at staggered times, disconnects the store, and returns how long it takes for the first
 // handler to be interrupted.
-func (h *harness) unnoticed(cfg consumer.Config) time.Duration {
+func (h *harness) toleratedOutage(cfg consumer.Config) time.Duration {
 	p := h.start(1, cfg)
 	for i := range 80 {
 		h.send(job{N: i, Work: time.Hour})

@@ -15,7 +15,7 @@ import (
 )
 
 // Each call to a dead host times out after about 8 s, so 16 workers make two first attempts per second.
-func TestNewWorkPassesAnyNumberOfFailingRetries(t *testing.T) {
+func TestFailingRetriesDoNotStarveNewMessages(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		n       int
@@ -41,7 +41,7 @@ func TestNewWorkPassesAnyNumberOfFailingRetries(t *testing.T) {
 
 // Calls that have the same timeout free all slots at the same moment. Retries should still get only one start in four,
 // which is 80 retries for the 240 first attempts.
-func TestNewWorkKeepsItsTurnsWhenFailuresEndTogether(t *testing.T) {
+func TestSimultaneousTimeoutsDoNotStarveNewMessages(t *testing.T) {
 	t.Parallel()
 	inCase(t, "healthy message behind 240 simultaneous timeouts", harnessConfig{}, func(w *harness) {
 		const n = 240
@@ -63,7 +63,7 @@ func TestNewWorkKeepsItsTurnsWhenFailuresEndTogether(t *testing.T) {
 
 // Flow control slows down failing retries, but the messages must still run out of attempts eventually. The delays
 // between 50 attempts add up to about five hours, and seven at most.
-func TestFailingMessagesEndAsDeadLetters(t *testing.T) {
+func TestFailingMessagesAreEventuallyDeadLettered(t *testing.T) {
 	t.Parallel()
 	inCase(t, "500 messages that always fail", harnessConfig{heavy: true}, func(w *harness) {
 		w.providerErr = func(job) error { return errTimeout }
@@ -100,7 +100,7 @@ func (h *harness) inject(f awstest.Fault, match func(awstest.Call) bool) {
 	h.server.Inject(awstest.Delay("", call/2, call/2))
 }
 
-func TestHealthyWorkGetsPastUnavailableMessages(t *testing.T) {
+func TestUnavailableMessagesDoNotBlockHealthyOnes(t *testing.T) {
 	t.Parallel()
 	for _, dependency := range []string{"provider", "store"} {
 		withHarness(t, harnessConfig{tenants: true}, func(w *harness) {
@@ -119,7 +119,7 @@ func TestHealthyWorkGetsPastUnavailableMessages(t *testing.T) {
 	}
 }
 
-func TestHealthyWorkKeepsItsSpeed(t *testing.T) {
+func TestHealthyJobsKeepThroughputDuringPartialOutage(t *testing.T) {
 	t.Parallel()
 	for _, work := range []time.Duration{50 * time.Millisecond, 2 * time.Second} {
 		var alone float64
@@ -143,7 +143,7 @@ func TestHealthyWorkKeepsItsSpeed(t *testing.T) {
 }
 
 // Three processes share a table that is limited to four writes per second. Each job needs three writes.
-func TestThrottledTableIsUsedWell(t *testing.T) {
+func TestThrottledTableCapacityIsUsedEfficiently(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{60, 300} {
 		withHarness(t, harnessConfig{maxReceives: 5}, func(w *harness) {

@@ -23,7 +23,7 @@ func ordinaryFIFOQueue(maxReceives int) harnessConfig {
 
 // Each job gets a fixed sequence of provider responses, so the plain receive loop gives a lower bound on the number of
 // dead letters.
-func TestFIFOMessagesKeepTheirOwnReceives(t *testing.T) {
+func TestFIFOFailureDoesNotConsumeReceivesOfOtherMessages(t *testing.T) {
 	t.Parallel()
 	for _, limit := range []int{1, 3, 5, 10} {
 		title := fmt.Sprintf("FIFO, 20 groups of 10, half of all calls fail, %d receives: dead letters", limit)
@@ -66,7 +66,7 @@ func (h *harness) addFlakyJobs(n int) {
 
 // Throughput is compared with the theoretical maximum, at which every handler that the groups can occupy is always busy
 // with a job or its two store writes.
-func TestPollsOfOneKeepHandlersBusy(t *testing.T) {
+func TestSingleMessagePollsKeepHandlersBusy(t *testing.T) {
 	t.Parallel()
 	const quick = 50 * time.Millisecond
 	for _, c := range []struct {

@@ -12,7 +12,7 @@ import (
 )
 
 // Most of these backlogs are larger than the capacity for parked messages.
-func TestBacklogOutlastsAnOutage(t *testing.T) {
+func TestBacklogSurvivesOutage(t *testing.T) {
 	t.Parallel()
 	const short, long = 20 * time.Minute, 6 * time.Hour
 	// Messages that overflow the parked pool near their receive limit wait for the visibility timeout, here two hours.
@@ -99,7 +99,7 @@ func TestLargeBacklogRecoversQuicklyFromShortOutage(t *testing.T) {
 
 // When other messages succeed during an outage, the worker must not conclude that the unavailable messages are
 // themselves at fault.
-func TestOutageBesideSuccessesCostsNothing(t *testing.T) {
+func TestPartialOutageDoesNotDeadLetterOrConsumeAttempts(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name         string
@@ -128,7 +128,7 @@ func TestOutageBesideSuccessesCostsNothing(t *testing.T) {
 }
 
 // Each permanently unavailable message may delay the other messages in its scope by 15 s.
-func TestWorkResumesAmongMessagesThatAreAlwaysUnavailable(t *testing.T) {
+func TestWorkResumesDespitePermanentlyUnavailableMessages(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name    string
@@ -152,7 +152,7 @@ func TestWorkResumesAmongMessagesThatAreAlwaysUnavailable(t *testing.T) {
 	}
 }
 
-func TestDeploysInAnOutageMakeNoDeadLetter(t *testing.T) {
+func TestDeploysDuringOutageDoNotDeadLetter(t *testing.T) {
 	t.Parallel()
 	inCase(t, "outage of 35 minutes with three deploys, 5 receives", harnessConfig{maxReceives: 5}, func(w *harness) {
 		const lasts = 35 * time.Minute
@@ -171,7 +171,7 @@ func TestDeploysInAnOutageMakeNoDeadLetter(t *testing.T) {
 
 // A timeout uses up a receive even if the surrounding calls return Unavailable, and five receives are only guaranteed
 // to last 42 minutes. Each message gets a fixed sequence of provider responses.
-func TestTimeoutsWithinAnOutageCostReceives(t *testing.T) {
+func TestTimeoutsDuringOutageConsumeReceives(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		n, minutes, receives int
@@ -198,7 +198,7 @@ func TestTimeoutsWithinAnOutageCostReceives(t *testing.T) {
 			w.awaitEmptyQueue()
 			if !c.outlasted {
 				w.note("dead letters", float64(w.deadLetters()))
-				w.atMost("dead letters without a key or a reason", float64(w.silentDeadLetters()), 0)
+				w.atMost("dead letters without a key or a reason", float64(w.unlabeledDeadLetters()), 0)
 				return
 			}
 			w.atMost("minutes to drain the backlog", (w.paidAt("away", c.n, 0) - lasts).Minutes(), c.backlogMinutes)
@@ -232,7 +232,7 @@ func (h *harness) downWithTimeoutsUntil(end time.Duration) {
 }
 
 // A Lambda invocation cannot park messages, so each Unavailable error uses up a receive.
-func TestLambdaOutlastsAnOutage(t *testing.T) {
+func TestLambdaBacklogSurvivesOutage(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ hours, receives int }{{1, 5}, {23, 100}} {
 		title := fmt.Sprintf("outage of %d h on Lambda, %d receives", c.hours, c.receives)
@@ -248,7 +248,7 @@ func TestLambdaOutlastsAnOutage(t *testing.T) {
 }
 
 // Only one process, with two handlers, is running during the outage. Seven more start after two minutes.
-func TestLongJobsSpreadAfterAShortOutage(t *testing.T) {
+func TestLongJobsSpreadAcrossWorkersAfterShortOutage(t *testing.T) {
 	t.Parallel()
 	inCase(t, "outage of 20 s before twelve 45-minute jobs", harnessConfig{}, func(w *harness) {
 		w.downUntil(20 * time.Second)
@@ -262,7 +262,7 @@ func TestLongJobsSpreadAfterAShortOutage(t *testing.T) {
 
 // Without tenants, all messages share one scope, so receiving more of them during an outage cannot turn up healthy
 // work. The worker therefore leaves the backlog in the queue for other workers.
-func TestWorkerWithOneScopeReceivesOnlyWhatItTries(t *testing.T) {
+func TestSingleScopeWorkerDoesNotHoardMessagesDuringOutage(t *testing.T) {
 	t.Parallel()
 	inCase(t, "outage without tenants, 4,000 messages", harnessConfig{}, func(w *harness) {
 		tried := map[int]bool{}
@@ -283,7 +283,7 @@ func TestWorkerWithOneScopeReceivesOnlyWhatItTries(t *testing.T) {
 }
 
 // MaxPartial is 50, but each of the 16 handlers that are already running can add one more partial operation.
-func TestMaxPartialLimitsTheHolds(t *testing.T) {
+func TestMaxPartialLimitsPartiallyCompletedOperations(t *testing.T) {
 	t.Parallel()
 	const target = 50 + 16
 	inCase(t, "`MaxPartial` 50, `Retry-After` of two hours", harnessConfig{}, func(w *harness) {

@@ -12,7 +12,7 @@ import (
 
 // Some Kafka records remain unfinished while 50 email jobs per second arrive behind them on the same partition. Every
 // record has a different key.
-func TestMailsPassOpenKafkaRecords(t *testing.T) {
+func TestUnfinishedKafkaRecordsDoNotBlockPartition(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name, kind           string

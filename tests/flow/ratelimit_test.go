@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-func TestRateLimitIsUsedWithFewCalls(t *testing.T) {
+func TestWorkerApproachesRateLimitWithFewRejectedCalls(t *testing.T) {
 	t.Parallel()
 	withHeader := dedupe.RetryAfter(errUnavailable, time.Second)
 	for _, c := range []struct {
@@ -83,7 +83,7 @@ func TestRetryAfterSlowsItsScope(t *testing.T) {
 
 // Four processes start one after another. A single Unavailable error must not cause the first to take the whole
 // backlog.
-func TestOneRetryAfterLeavesLongJobsToOthers(t *testing.T) {
+func TestSingleRetryAfterDoesNotMakeWorkerHoardLongJobs(t *testing.T) {
 	t.Parallel()
 	inCase(t, "one `Retry-After` among 40 ten-minute jobs", harnessConfig{}, func(w *harness) {
 		w.providerErr = func(j job) error {
@@ -104,7 +104,7 @@ func TestOneRetryAfterLeavesLongJobsToOthers(t *testing.T) {
 // A route that is limited to two concurrent handlers has a backlog of thousands of emails. Each requeue uses up one of
 // a message's receives. With a receive limit of 100, a message can be requeued 25 times, so that case would be too slow
 // to simulate with 10,000 messages.
-func TestBacklogOfALimitedRouteMakesNoDeadLetter(t *testing.T) {
+func TestBacklogOfConcurrencyLimitedRouteIsNotDeadLettered(t *testing.T) {
 	t.Parallel()
 	const each = time.Second
 	for limit, mails := range map[int]int{5: 10_000, 100: 1_000} {

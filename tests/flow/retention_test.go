@@ -30,9 +30,9 @@ func TestNoMessageExpiresOnARandomQueue(t *testing.T) {
 	for seed := range basetest.Seeds(t, *queues) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
-			q := drawQueue(seed)
-			ours := q.play(t, q.startWorker)
-			plain := q.play(t, func(w *harness) { w.startPlainLoop(1, w.callProvider) })
+			q := newRandomQueue(seed)
+			ours := q.simulate(t, q.startWorker)
+			plain := q.simulate(t, func(w *harness) { w.startPlainLoop(1, w.callProvider) })
 			for i, f := range q.failures {
 				story := fmt.Sprintf("message %d (%s for %v) was %v with a worker and %v with a plain loop; queue: %v",
 					i, f.kind, f.lasts, ours[i], plain[i], q)
@@ -49,7 +49,7 @@ func TestNoMessageExpiresOnARandomQueue(t *testing.T) {
 	}
 }
 
-func TestLambdaDeadLettersBeforeTheRetentionEnds(t *testing.T) {
+func TestLambdaDeadLettersMessagesBeforeTheyExpire(t *testing.T) {
 	t.Parallel()
 	const title = "an outage that outlasts a one-hour retention period, Lambda"
 	inCase(t, title, harnessConfig{retention: 3600, visibility: 180}, func(w *harness) {
@@ -63,7 +63,7 @@ func TestLambdaDeadLettersBeforeTheRetentionEnds(t *testing.T) {
 
 // Two failing records and a healthy one share a Kafka key. The first failing record is moved off the topic after 20
 // minutes and the second after another 15, so the healthy record runs after 35 minutes.
-func TestFailingRecordLeavesItsTopicAtHalfOfTheRetention(t *testing.T) {
+func TestFailingRecordIsMovedHalfwayThroughTopicRetention(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name       string
@@ -92,16 +92,16 @@ func TestFailingRecordLeavesItsTopicAtHalfOfTheRetention(t *testing.T) {
 	}
 }
 
-// A fate is the final outcome of a message. The values are ordered from worst to best.
-type fate int
+// A messageOutcome is the final outcome of a message. The values are ordered from worst to best.
+type messageOutcome int
 
 const (
-	lost fate = iota // neither done nor dead-lettered
+	lost messageOutcome = iota // neither done nor dead-lettered
 	deadLettered
 	done
 )
 
-func (f fate) String() string { return [...]string{"lost", "dead-lettered", "done"}[f] }
+func (f messageOutcome) String() string { return [...]string{"lost", "dead-lettered", "done"}[f] }
 
 // A randomQueue is a generated test case: a queue's settings, the worker's permissions and recovery, and one failure
 // per message.
@@ -120,9 +120,9 @@ type failure struct {
 	lasts time.Duration
 }
 
-// drawQueue generates a test case from seed. Unless noted otherwise, the settings cover the ranges that AWS allows:
+// newRandomQueue generates a test case from seed. Unless noted otherwise, the settings cover the ranges that AWS allows:
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SetQueueAttributes.html
-func drawQueue(seed uint64) randomQueue {
+func newRandomQueue(seed uint64) randomQueue {
 	r := rand.New(rand.NewPCG(seed, 0))
 	oneIn := func(n int) bool { return r.IntN(n) == 0 }
 	logUniform := func(least, most int) int {
@@ -174,11 +174,11 @@ func (q randomQueue) canDeadLetterInTime() bool {
 	return !q.noDeadLetterQueue && (!q.denied || fits)
 }
 
-// play runs the test case against the consumer launched by start and returns the outcome of each message. On a FIFO
+// simulate runs the test case against the consumer launched by start and returns the outcome of each message. On a FIFO
 // queue, each message group has three messages.
-func (q randomQueue) play(t *testing.T, start func(*harness)) []fate {
+func (q randomQueue) simulate(t *testing.T, start func(*harness)) []messageOutcome {
 	t.Helper()
-	fates := make([]fate, len(q.failures))
+	fates := make([]messageOutcome, len(q.failures))
 	runHarness(t, q.harnessConfig, func(w *harness) {
 		w.providerErr = func(j job) error { return q.failures[j.N].errAt(time.Since(j.Sent)) }
 		for i := range q.failures {

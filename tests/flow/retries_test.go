@@ -64,7 +64,7 @@ func (h *harness) startPlainLoop(n int, handle jobHandler) {
 type failingBank struct {
 	h        *harness
 	end      time.Duration
-	luck     map[int]*rand.Rand // one per job, so that responses don't depend on goroutine scheduling
+	rngs     map[int]*rand.Rand // one per job, so that responses don't depend on goroutine scheduling
 	payments map[string]int     // number of payments per idempotency key
 }
 
@@ -79,11 +79,11 @@ func (b *failingBank) refund(ctx context.Context, key string, j job) (string, er
 	}
 	takes := payment
 	b.h.locked(func() {
-		if b.luck[j.N] == nil {
-			b.luck[j.N] = rand.New(rand.NewPCG(5, uint64(j.N)))
+		if b.rngs[j.N] == nil {
+			b.rngs[j.N] = rand.New(rand.NewPCG(5, uint64(j.N)))
 		}
-		percentile := b.luck[j.N].IntN(100)
-		if percentile >= 60 && b.luck[j.N].IntN(5) == 0 {
+		percentile := b.rngs[j.N].IntN(100)
+		if percentile >= 60 && b.rngs[j.N].IntN(5) == 0 {
 			b.payments[key]++
 		}
 		if percentile >= 80 {
@@ -157,7 +157,7 @@ func TestRetriesOutlastAnOutageOnAnOrdinaryQueue(t *testing.T) {
 
 // The default 50 attempts last less than seven hours. Retries must continue beyond that, because without a dead-letter
 // queue the job could never be redriven.
-func TestJobWithoutADeadLetterQueueOutlastsAnOutageOfEightHours(t *testing.T) {
+func TestJobWithoutDeadLetterQueueSurvivesEightHourOutage(t *testing.T) {
 	t.Parallel()
 	const jobs, lasts = 5, 8 * time.Hour
 	for _, platform := range []string{"worker", "Lambda", "plain loop"} {
@@ -185,7 +185,7 @@ func TestJobWithoutADeadLetterQueueOutlastsAnOutageOfEightHours(t *testing.T) {
 	}
 }
 
-func TestLookupOutlastsAnOutageOfItsSearch(t *testing.T) {
+func TestLookupRecoversAfterProviderSearchOutage(t *testing.T) {
 	t.Parallel()
 	const title = "503s, resets and timeouts for four hours, Kafka, `Lookup` is down too"
 	inCase(t, title, harnessConfig{kafka: true, heavy: true}, func(w *harness) {
@@ -223,7 +223,7 @@ func (h *harness) completed() (n int) {
 }
 
 // A healthy message arrives every minute while the poison messages go through their first four deliveries.
-func TestHealthyWorkPassesAFloodOfPoison(t *testing.T) {
+func TestPoisonMessageFloodDoesNotBlockHealthyWork(t *testing.T) {
 	t.Parallel()
 	const title, healthy = "healthy work among 5,000 poison messages, 5 receives", 15
 	longestWait := func(w *harness) time.Duration {
@@ -278,17 +278,17 @@ func TestDeadLettersHaveAReasonDespiteDeploys(t *testing.T) {
 			p = w.start(1, cfg)
 		}
 		w.until(func() bool { return w.deadLetters() == n })
-		w.atMost("dead letters without a key or a reason", float64(w.silentDeadLetters()), 0)
+		w.atMost("dead letters without a key or a reason", float64(w.unlabeledDeadLetters()), 0)
 	})
 	inCase(t, title+", plain loop", s, func(w *harness) {
 		w.startPlainLoop(16, w.bankDownUntil(never).refund)
 		w.feed(arrivals(n, n/lasts.Seconds(), about(payment)))
 		w.awaitEmptyQueue()
-		w.note("dead letters without a key or a reason", float64(w.silentDeadLetters()))
+		w.note("dead letters without a key or a reason", float64(w.unlabeledDeadLetters()))
 	})
 }
 
-func (h *harness) silentDeadLetters() (n int) {
+func (h *harness) unlabeledDeadLetters() (n int) {
 	for _, m := range h.server.Messages(h.dead) {
 		if m.Attributes[deadletter.AttributeReason] == "" || m.Attributes[deadletter.AttributeIdentity] == "" {
 			n++

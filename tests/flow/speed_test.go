@@ -49,7 +49,7 @@ func TestBacklogKeepsHandlersBusy(t *testing.T) {
 
 // On AWS, SQS is slower than DynamoDB, so the handlers stay busy only if each receive and ack overlaps with many fast
 // jobs.
-func TestEmptyHandlersReachTheLimitOfTheirTwoWrites(t *testing.T) {
+func TestNoOpHandlerThroughputIsLimitedOnlyByStoreWrites(t *testing.T) {
 	t.Parallel()
 	const sqsCall, write = 20 * time.Millisecond, 5 * time.Millisecond
 	// The result depends on goroutine scheduling, so a shorter backlog could miss the target by chance.
@@ -166,7 +166,7 @@ func TestKafkaBacklogKeepsHandlersBusy(t *testing.T) {
 // Moving a message to the retry topic lets later messages with the same key overtake it, so no message may be moved
 // during an outage. In this test, more keys are waiting than the worker can hold, and each key's second message is
 // already in the topic.
-func TestRetryTopicKeepsTheOrderInAnOutage(t *testing.T) {
+func TestRetryTopicPreservesOrderDuringOutage(t *testing.T) {
 	t.Parallel()
 	const n, keys, lasts = 7200, 3600, time.Minute
 	for _, c := range []struct {

@@ -37,8 +37,8 @@ const (
 )
 
 // One refund passes through the retry topic and the dead-letter topic, and is paid after a redrive.
-func TestTheACLsOfTheGuideAreEnough(t *testing.T) {
-	s := newShop(t)
+func TestDocumentedACLsAreSufficient(t *testing.T) {
+	s := newFixture(t)
 	s.startWorker()
 	s.run("operator", "send order-1 {}", 0)
 	s.awaitRecord(s.retries)
@@ -66,8 +66,8 @@ func TestTheACLsOfTheGuideAreEnough(t *testing.T) {
 	wantAbsent(t, s.log.String(), "AUTHORIZATION", "DESCRIBE_CONFIGS")
 }
 
-// A shop adds a DynamoDB table, a worker and the compiled CLI to a Kafka cluster.
-type shop struct {
+// A fixture adds a DynamoDB table, a worker and the compiled CLI to a Kafka cluster.
+type fixture struct {
 	*cluster
 
 	program      string
@@ -76,9 +76,9 @@ type shop struct {
 	payments     atomic.Int64
 }
 
-func newShop(t *testing.T) *shop {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	s := &shop{cluster: newCluster(t), program: filepath.Join(t.TempDir(), "claimonce")}
+	s := &fixture{cluster: newCluster(t), program: filepath.Join(t.TempDir(), "claimonce")}
 	mustRun(t, "go", "-C", "../../cmd/claimonce", "build", "-o", s.program)
 	aws := httptest.NewServer(awstest.New())
 	t.Cleanup(aws.Close)
@@ -103,7 +103,7 @@ func mustRun(t *testing.T, program string, args ...string) {
 	}
 }
 
-func (s *shop) startWorker() {
+func (s *fixture) startWorker() {
 	const longEnoughForRetryTopic = 65 * time.Second
 	worker, err := consumer.New(consumer.Config{
 		Operation: "refund", Source: kafka.Topic(s.topic, s.workerConfig()), Store: dynamo.Table("claimonce"),
@@ -122,7 +122,7 @@ func (s *shop) startWorker() {
 	})
 }
 
-func (s *shop) refund(context.Context, any) error {
+func (s *fixture) refund(context.Context, any) error {
 	if !s.providerIsUp.Load() {
 		return errors.New("the provider is down")
 	}
@@ -130,7 +130,7 @@ func (s *shop) refund(context.Context, any) error {
 	return nil
 }
 
-func (s *shop) command(user, line string) *exec.Cmd {
+func (s *fixture) command(user, line string) *exec.Cmd {
 	args := slices.Concat(strings.Fields(line), loginFlags(user), []string{"-o", "refund", "--topic", s.topic})
 	if args[0] != "send" {
 		args = append(args, "--dead-letters", s.deadLetters)
@@ -138,7 +138,7 @@ func (s *shop) command(user, line string) *exec.Cmd {
 	return exec.CommandContext(s.t.Context(), s.program, args...)
 }
 
-func (s *shop) run(user, line string, wantCode int, wantTexts ...string) string {
+func (s *fixture) run(user, line string, wantCode int, wantTexts ...string) string {
 	s.t.Helper()
 	cmd := s.command(user, line)
 	out, err := cmd.CombinedOutput()
@@ -153,7 +153,7 @@ func (s *shop) run(user, line string, wantCode int, wantTexts ...string) string 
 
 // pollInConsole polls for the dead letter in the console and calls meanwhile while the console holds it. It then sends
 // the console SIGHUP, which must release the dead letter.
-func (s *shop) pollInConsole(user string, meanwhile func()) {
+func (s *fixture) pollInConsole(user string, meanwhile func()) {
 	s.t.Helper()
 	console := subprocess.StartInTest(s.t, s.command(user, "console --decide --group "+s.group))
 	signIn, err := console.ReadLine()
@@ -171,7 +171,7 @@ func (s *shop) pollInConsole(user string, meanwhile func()) {
 	basetest.Must(s.t, console.Wait())
 }
 
-func (s *shop) request(browser *http.Client, method, url, form string) string {
+func (s *fixture) request(browser *http.Client, method, url, form string) string {
 	s.t.Helper()
 	req, err := http.NewRequestWithContext(s.t.Context(), method, url, strings.NewReader(form))
 	basetest.Must(s.t, err)

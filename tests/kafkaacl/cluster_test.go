@@ -49,7 +49,7 @@ func newCluster(t *testing.T) *cluster {
 		basetest.Must(t, err)
 		basetest.Must(t, altered.Error())
 	}
-	c.grantACLsOfTheGuide()
+	c.grantDocumentedACLs()
 
 	// A broker applies changes in order, so once the topics are visible, the users and their ACLs are too.
 	topics := []string{c.topic, c.deadLetters, c.retries}
@@ -66,7 +66,7 @@ func newCluster(t *testing.T) *cluster {
 	return c
 }
 
-func (c *cluster) grantACLsOfTheGuide() {
+func (c *cluster) grantDocumentedACLs() {
 	guide, err := os.ReadFile("../../docs/kafka.md")
 	basetest.Must(c.t, err)
 	_, table, _ := strings.Cut(string(guide), "| Resource | Worker | Viewer | Operator |\n|---|---|---|---|\n")

@@ -63,7 +63,7 @@ func largeScenarios(r row) []modelcheck.Scenario {
 		Reconciliations: 1,
 	}
 	errs, life := crowd, crowd
-	crowd.FastOnes = true
+	crowd.FastClocks = true
 	errs.Errors = 1
 	// This scenario covers a long-lived record and adds an operator and a second reconciler.
 	life.Workers, life.BadRequests, life.Reconcilers, life.Reconciliations, life.OperatorActions, life.Windows = 2, 0,
@@ -77,12 +77,12 @@ func largeScenarios(r row) []modelcheck.Scenario {
 // payouts returns three payout scenarios, which cover competing workers, store failures and operator actions. It
 // returns nil if r does not protect steps from being repeated.
 func payouts(r row) []modelcheck.Scenario {
-	if r.beside&modelcheck.EffectAtMostOnce != 0 || r.providerKind == modelcheck.Transaction {
+	if r.ignores&modelcheck.EffectAtMostOnce != 0 || r.providerKind == modelcheck.Transaction {
 		return nil
 	}
 	return []modelcheck.Scenario{
 		r.scenario(payout(2, 2, faults{Crashes: 1, BadRequests: 1, Errors: 1, Reconciliations: 1})),
-		r.scenario(payout(2, 1, faults{Crashes: 1, LostCalls: 1, Errors: 1, Reconciliations: 1, FastOnes: true})),
+		r.scenario(payout(2, 1, faults{Crashes: 1, LostCalls: 1, Errors: 1, Reconciliations: 1, FastClocks: true})),
 		r.withOperators(payout(1, 3, faults{
 			Crashes: 1, BadRequests: 1, Errors: 1, Reconciliations: 1, OperatorActions: 1, Windows: 1,
 		})),

@@ -29,10 +29,10 @@ const maxLatency = time.Minute
 
 var key = store.Key{Tenant: "t", Operation: "refund", ID: "k"}
 
-// TestClientUnderEveryFault runs one operation on the real client rather than a model, and injects every combination of
+// TestOperationTakesEffectOnceUnderEveryFault runs one operation on the real client rather than a model, and injects every combination of
 // faults into its calls, up to a limit. In every case, the operation must take effect exactly once and its record must
 // end up completed.
-func TestClientUnderEveryFault(t *testing.T) {
+func TestOperationTakesEffectOnceUnderEveryFault(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	for _, r := range []struct {
@@ -52,7 +52,7 @@ func TestClientUnderEveryFault(t *testing.T) {
 				maxFaults--
 			}
 			runs := everyScript(maxFaults, func(c *chooser) bool {
-				l := live(t, r.mode, r.psp, s, c)
+				l := simulate(t, r.mode, r.psp, s, c)
 				if rec := l.store.rec; !maps.Equal(l.effects, s.effects()) || rec.State != store.StateCompleted {
 					t.Errorf("%s, %s, choices %v: got effects %v and record state %v\n%s",
 						r.name, s, c.script, l.effects, rec.State, l.log.String())
@@ -65,12 +65,12 @@ func TestClientUnderEveryFault(t *testing.T) {
 	}
 }
 
-// TestClientWithoutGuarantee shows that the search finds a second effect where docs/guarantees.md allows one.
-func TestClientWithoutGuarantee(t *testing.T) {
+// TestRerunCanRepeatEffectIfProviderIgnoresKeys shows that the search finds a second effect where docs/guarantees.md allows one.
+func TestRerunCanRepeatEffectIfProviderIgnoresKeys(t *testing.T) {
 	t.Parallel()
 	twice := ""
 	everyScript(1, func(c *chooser) bool {
-		if l := live(t, store.Rerun, modelcheck.IgnoresKeys, oneStep, c); l.effects[key.Operation] > 1 {
+		if l := simulate(t, store.Rerun, modelcheck.IgnoresKeys, oneStep, c); l.effects[key.Operation] > 1 {
 			twice = l.log.String()
 		}
 		return twice == ""
@@ -81,21 +81,21 @@ func TestClientWithoutGuarantee(t *testing.T) {
 	t.Log("\n" + twice)
 }
 
-func live(t *testing.T, mode store.RecoveryMode, psp modelcheck.ProviderKind, s script, c *chooser) *life {
+func simulate(t *testing.T, mode store.RecoveryMode, psp modelcheck.ProviderKind, s script, c *chooser) *simulation {
 	t.Helper()
-	l := &life{
+	l := &simulation{
 		mode: mode, providerKind: psp, script: s, choice: c, store: &singleRecordStore{},
 		known: map[string]bool{}, void: map[string]bool{}, effects: map[string]int{},
 	}
 	synctest.Test(t, func(*testing.T) {
 		l.began = time.Now()
-		l.rules = dedupetest.EngineOf(l.newClient(&process{life: l})).Rules()
-		l.lead()
+		l.rules = dedupetest.EngineOf(l.newClient(&process{sim: l})).Rules()
+		l.deliverUntilDone()
 	})
 	return l
 }
 
-func (l *life) newClient(p *process) *dedupe.Client {
+func (l *simulation) newClient(p *process) *dedupe.Client {
 	client, err := dedupe.NewClient(p, dedupe.Config{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		panic(err)
@@ -107,8 +107,8 @@ func (l *life) newClient(p *process) *dedupe.Client {
 	return engine.WrapOpaque[dedupe.Client](with)
 }
 
-// lead acts as the queue, redelivering the message until the operation completes.
-func (l *life) lead() {
+// deliverUntilDone acts as the queue, redelivering the message until the operation completes.
+func (l *simulation) deliverUntilDone() {
 	for range 12 {
 		l.deliver()
 		if l.store.rec.State == store.StateCompleted {
@@ -121,7 +121,7 @@ func (l *life) lead() {
 }
 
 // deliver gives the message to a new process.
-func (l *life) deliver() {
+func (l *simulation) deliver() {
 	if l.depth == 2 { // Two workers are already paused, and nesting deeper would only repeat the same cases.
 		return
 	}
@@ -130,7 +130,7 @@ func (l *life) deliver() {
 	l.workers++
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	p := &process{life: l, name: "worker " + strconv.Itoa(l.workers), end: cancel}
+	p := &process{sim: l, name: "worker " + strconv.Itoa(l.workers), end: cancel}
 	client := l.newClient(p)
 	req, err := dedupetest.EngineOf(client).NewClaimRequest(key, []byte(`{"amount":1}`))
 	if err != nil {
@@ -164,7 +164,7 @@ func (s script) effects() map[string]int {
 	}[s]
 }
 
-func (l *life) handle(ctx context.Context, p *process, op *dedupe.Operation) error {
+func (l *simulation) handle(ctx context.Context, p *process, op *dedupe.Operation) error {
 	step := func(name string) error {
 		_, err := dedupe.Step(ctx, op, name, func(_ context.Context, key string) (string, error) {
 			return "id", l.request(p, name, key)
@@ -185,9 +185,9 @@ func (l *life) handle(ctx context.Context, p *process, op *dedupe.Operation) err
 
 var errTimeout = errors.New("timeout")
 
-func (l *life) request(p *process, step, key string) error {
-	if !p.reaches() {
-		return errCut
+func (l *simulation) request(p *process, step, key string) error {
+	if !p.isConnected() {
+		return errConnReset
 	}
 	// The last choice is a pause after the final lease check. Skip it if the provider ignores keys, because nothing is
 	// guaranteed in that case.
@@ -204,13 +204,13 @@ func (l *life) request(p *process, step, key string) error {
 	case 3:
 		return dedupe.NotCommitted(errors.New("try again"))
 	case 4:
-		p.standsStill(lookupBefore)
+		p.stall(lookupBefore)
 	}
 	return l.pay(p, step, key)
 }
 
-func (l *life) pay(p *process, step, key string) error {
-	l.say(p, "requests "+step)
+func (l *simulation) pay(p *process, step, key string) error {
+	l.logEvent(p, "requests "+step)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
@@ -226,9 +226,9 @@ func (l *life) pay(p *process, step, key string) error {
 }
 
 // reconcile resolves an unknown record by checking whether the provider executed the interrupted step.
-func (l *life) reconcile() {
+func (l *simulation) reconcile() {
 	ctx := context.Background()
-	eng := dedupetest.EngineOf(l.newClient(&process{life: l, name: "reconciler", end: func() {}}))
+	eng := dedupetest.EngineOf(l.newClient(&process{sim: l, name: "reconciler", end: func() {}}))
 	c, err := engine.BeginReconcile(ctx, eng, key,
 		engine.ReconcileOptions{VoidsKeys: l.providerKind == modelcheck.VoidsKeys})
 	if err != nil || eng.Now().Before(c.Record.NextLookupAt(maxLatency)) {
@@ -250,16 +250,16 @@ func (l *life) reconcile() {
 }
 
 // confirmDecline acts as the operator who must resolve the record when the bank declines a step that is in doubt.
-func (l *life) confirmDecline() {
+func (l *simulation) confirmDecline() {
 	ctx := context.Background()
 	rec, _ := l.store.Load(ctx, key)
 	if stepRecord, _ := rec.InterruptedStep(); stepRecord.DeclineReason != "" {
-		eng := dedupetest.EngineOf(l.newClient(&process{life: l, name: "operator", end: func() {}}))
+		eng := dedupetest.EngineOf(l.newClient(&process{sim: l, name: "operator", end: func() {}}))
 		_, _ = eng.ApplyEvent(ctx, rec, rules.Resolve{To: store.StateRetryable, Operator: "ann", Reason: "looked"})
 	}
 }
 
-var errCut = errors.New("connection reset")
+var errConnReset = errors.New("connection reset")
 
 // A singleRecordStore is a minimal store that holds one record.
 type singleRecordStore struct {
@@ -289,7 +289,7 @@ func (r *singleRecordStore) CompareAndSwap(
 
 // A process is a worker that runs the real client. It wraps the store so that faults can be injected into its calls.
 type process struct {
-	life *life
+	sim  *simulation
 	name string
 
 	mu     sync.Mutex
@@ -298,9 +298,9 @@ type process struct {
 	end    context.CancelFunc
 }
 
-// dies simulates a crash: it cancels the process's context and makes all its later calls fail. The client may keep
+// crash simulates a crash: it cancels the process's context and makes all its later calls fail. The client may keep
 // retrying for a while before it gives up.
-func (p *process) dies() {
+func (p *process) crash() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.paused, p.dead = true, true
@@ -313,7 +313,7 @@ func (p *process) pause(on bool) {
 	p.paused = on || p.dead
 }
 
-func (p *process) reaches() bool {
+func (p *process) isConnected() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return !p.paused
@@ -322,10 +322,10 @@ func (p *process) reaches() bool {
 func (*process) Describe() store.Capabilities { return store.Capabilities{} }
 
 func (p *process) Load(ctx context.Context, key store.Key) (store.Record, error) {
-	if !p.reaches() {
-		return store.Record{}, errCut
+	if !p.isConnected() {
+		return store.Record{}, errConnReset
 	}
-	return p.life.store.Load(ctx, key)
+	return p.sim.store.Load(ctx, key)
 }
 
 // The faults that can be injected into a write. Zero means no fault.
@@ -346,64 +346,64 @@ const (
 func (p *process) CompareAndSwap(
 	ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
-	if !p.reaches() {
-		return store.Record{}, errCut
+	if !p.isConnected() {
+		return store.Record{}, errConnReset
 	}
 	fault := 0
-	if !p.life.renews(next) { // Skip renewals, because the test cannot control their order relative to other calls.
-		fault = p.life.choice.pick(faultKinds)
+	if !p.sim.isRenewal(next) { // Skip renewals, because the test cannot control their order relative to other calls.
+		fault = p.sim.choice.pick(faultKinds)
 	}
 	switch fault {
 	case neverSent:
-		p.life.say(p, "sends a write that never arrives")
-		return store.Record{}, errCut
+		p.sim.logEvent(p, "sends a write that never arrives")
+		return store.Record{}, errConnReset
 	case diesBefore:
-		p.life.say(p, "dies before its write")
-		p.dies()
-		return store.Record{}, errCut
+		p.sim.logEvent(p, "dies before its write")
+		p.crash()
+		return store.Record{}, errConnReset
 	case stoppedBefore, othersBefore, lookupBefore:
-		p.standsStill(fault)
+		p.stall(fault)
 	}
-	current, err := p.life.store.CompareAndSwap(ctx, key, expect, next)
+	current, err := p.sim.store.CompareAndSwap(ctx, key, expect, next)
 	how := "writes"
 	if err != nil {
 		how = "finds that the record changed, and does not write"
 	}
-	p.life.say(p, fmt.Sprintf("%s %v, attempt %d", how, next.State, next.Retry.Attempt))
+	p.sim.logEvent(p, fmt.Sprintf("%s %v, attempt %d", how, next.State, next.Retry.Attempt))
 	switch fault {
 	case responseLost:
-		p.life.say(p, "gets no response")
-		return store.Record{}, errCut
+		p.sim.logEvent(p, "gets no response")
+		return store.Record{}, errConnReset
 	case diesAfter:
-		p.life.say(p, "dies after its write")
-		p.dies()
-		return store.Record{}, errCut
+		p.sim.logEvent(p, "dies after its write")
+		p.crash()
+		return store.Record{}, errConnReset
 	case stoppedAfter, othersAfter, lookupAfter:
-		p.standsStill(fault - 1)
+		p.stall(fault - 1)
 	}
 	return current, err
 }
 
-// standsStill pauses the process while, depending on fault, time passes or other processes run.
-func (p *process) standsStill(fault int) {
+// stall pauses the process while, depending on fault, time passes or other processes run.
+func (p *process) stall(fault int) {
 	p.pause(true)
 	defer p.pause(false)
-	p.life.say(p, "pauses")
+	p.sim.logEvent(p, "pauses")
 	switch fault {
 	case stoppedBefore:
-		time.Sleep(p.life.rules.Lease + 2*p.life.rules.MaxClockSkew)
+		time.Sleep(p.sim.rules.Lease + 2*p.sim.rules.MaxClockSkew)
 	case othersBefore:
-		p.life.deliver()
+		p.sim.deliver()
 	case lookupBefore:
-		time.Sleep(p.life.rules.Lease + maxLatency)
-		p.life.reconcile()
-		p.life.deliver()
+		time.Sleep(p.sim.rules.Lease + maxLatency)
+		p.sim.reconcile()
+		p.sim.deliver()
 	}
-	p.life.say(p, "resumes")
+	p.sim.logEvent(p, "resumes")
 }
 
-// renews reports whether the write is only a lease renewal, that is, it neither starts a step nor records an outcome.
-func (l *life) renews(next store.Record) bool {
+// isRenewal reports whether the write is only a lease renewal, that is, it neither starts a step nor records an outcome.
+func (l *simulation) isRenewal(next store.Record) bool {
 	now, _ := l.store.Load(context.Background(), next.Key)
 	begins := slices.ContainsFunc(next.Steps, func(m store.Step) bool {
 		return m.State == store.StepStarted && !slices.Contains(now.Steps, m)
@@ -412,14 +412,14 @@ func (l *life) renews(next store.Record) bool {
 		next.Lease.Owner == now.Lease.Owner && !begins
 }
 
-func (l *life) say(p *process, what string) {
+func (l *simulation) logEvent(p *process, what string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	fmt.Fprintf(&l.log, "%9s  %s %s\n", time.Since(l.began).Round(time.Second), p.name, what)
 }
 
-// A life holds the state of one simulated operation, from its first delivery to its completion.
-type life struct {
+// A simulation holds the state of one simulated operation, from its first delivery to its completion.
+type simulation struct {
 	mode         store.RecoveryMode
 	providerKind modelcheck.ProviderKind
 	script       script

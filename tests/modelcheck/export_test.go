@@ -60,7 +60,7 @@ func Compare(seed uint64, steps int) string {
 				owned = whole.Lease.Owner == mine || owned && whole.Lease.Owner != nobody
 			}
 		}
-		if want := b.shapes[b.internRecord(abstractRecordOf(whole))]; want.seen() != b.shapes[id].seen() {
+		if want := b.shapes[b.internRecord(abstractRecordOf(whole))]; want.observable() != b.shapes[id].observable() {
 			return fmt.Sprintf("step %d, %s on %+v:\nabstract record: %+v\nfull record:     %+v",
 				n, did, fields(before), fields(b.shapes[id]), fields(want))
 		}
@@ -110,18 +110,18 @@ func earlier(rec store.Record, d time.Duration) store.Record {
 // fields is an abstractRecord without the String method, so that %+v prints every field.
 type fields abstractRecord
 
-// seen clears the lease timestamps in states where they would matter only if the owner later reported an unknown
+// observable clears the lease timestamps in states where they would matter only if the owner later reported an unknown
 // outcome.
-func (r abstractRecord) seen() abstractRecord {
+func (r abstractRecord) observable() abstractRecord {
 	if r.state != store.StateInProgress && r.state != store.StateUnknown {
 		r.lockedUntil, r.ownerWrote = unset, unset
 	}
 	return r
 }
 
-// Situations counts the distinct states that a search explores, ignoring how many faults and deliveries each has left.
+// CountStates counts the distinct states that a search explores, ignoring how many faults and deliveries each has left.
 // If skip is set, the search prunes redundant states.
-func Situations(w Scenario, skip bool) int {
+func CountStates(w Scenario, skip bool) int {
 	m := newModel(w, ApplyProductionRules)
 	seen, situations := newVisitedStateSet(), newVisitedStateSet()
 	pending := []worldState{m.initialState()}

@@ -11,9 +11,9 @@ import (
 	"github.com/claimonce/claimonce/tests/modelcheck"
 )
 
-// TestGuarantees explores every interleaving within the bounds for each recovery in docs/guarantees.md. `make
+// TestGuaranteesHoldInEveryInterleaving explores every interleaving within the bounds for each recovery in docs/guarantees.md. `make
 // exhaustive` uses larger bounds.
-func TestGuarantees(t *testing.T) {
+func TestGuaranteesHoldInEveryInterleaving(t *testing.T) {
 	t.Parallel()
 	rows := table()
 	lines, states, began := make([]string, len(rows)), make([]int, len(rows)), time.Now()
@@ -50,7 +50,7 @@ func (r row) verdict() string {
 func (r row) check(t *testing.T, w modelcheck.Scenario) int {
 	t.Helper()
 	found := modelcheck.Search(w, modelcheck.ApplyProductionRules, r.breaks)
-	if extra := found.AllViolations() &^ (r.breaks | r.beside); extra != 0 {
+	if extra := found.AllViolations() &^ (r.breaks | r.ignores); extra != 0 {
 		story, _ := modelcheck.Counterexample(w, modelcheck.ApplyProductionRules, extra)
 		t.Errorf("invariants violated: %v\n%s", extra, story)
 	}
@@ -62,7 +62,7 @@ func (r row) check(t *testing.T, w modelcheck.Scenario) int {
 
 // A second consecutive void does not increment the key generation. That must be safe even if the first reconciler and
 // the owner are both paused in the meantime.
-func TestVoidAfterVoidHolds(t *testing.T) {
+func TestInvariantsHoldAcrossConsecutiveVoids(t *testing.T) {
 	t.Parallel()
 	r := row{mode: store.RerunUnlessStarted, providerKind: modelcheck.VoidsKeys, pause: modelcheck.AnyPause}
 	r.check(t, r.scenario(modelcheck.Scenario{
@@ -72,7 +72,7 @@ func TestVoidAfterVoidHolds(t *testing.T) {
 
 // In the other searches, a second crash exhausts the attempts. This one allows a third attempt, so the second crash
 // triggers a backoff, during which both previous owners may still report an outcome.
-func TestBackoffAfterRepeatedCrashHolds(t *testing.T) {
+func TestInvariantsHoldDuringCrashBackoff(t *testing.T) {
 	t.Parallel()
 	for _, r := range table() {
 		if r.breaks != 0 || r.mode == store.NoRerun {
@@ -91,7 +91,7 @@ func TestBackoffAfterRepeatedCrashHolds(t *testing.T) {
 
 // The other searches allow only one operator decision. This one allows two, so that an operator can terminate an
 // operation and then retry or resolve it.
-func TestEndsHoldAcrossTwoDecisions(t *testing.T) {
+func TestInvariantsHoldAcrossTwoOperatorDecisions(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	for _, r := range table() {
@@ -111,7 +111,7 @@ type row struct {
 	pause        modelcheck.MaxWorkerPause
 	with         func(*modelcheck.Scenario)
 	breaks       modelcheck.Invariant // invariants that must be violated
-	beside       modelcheck.Invariant // invariants to ignore; those in neither set must hold
+	ignores      modelcheck.Invariant // invariants to ignore; those in neither set must hold
 }
 
 func (r row) scenario(w modelcheck.Scenario) modelcheck.Scenario {
@@ -135,7 +135,7 @@ func table() []row {
 	rows := []row{
 		{name: "rerun, plain: at least once", mode: store.Rerun, providerKind: modelcheck.IgnoresKeys, breaks: twice},
 		{name: "rerun, voids: at least once", mode: store.Rerun, providerKind: modelcheck.VoidsKeys, breaks: twice},
-		{name: "rerun, plain: all else", mode: store.Rerun, providerKind: modelcheck.IgnoresKeys, beside: twice},
+		{name: "rerun, plain: all else", mode: store.Rerun, providerKind: modelcheck.IgnoresKeys, ignores: twice},
 		{name: "rerun, recognizes", mode: store.Rerun, providerKind: modelcheck.HonorsKeys, pause: modelcheck.AnyPause},
 		{name: "rerun, forgets", mode: store.Rerun, providerKind: modelcheck.ForgetsKeys, pause: modelcheck.ShortPause},
 		{
@@ -155,7 +155,7 @@ func table() []row {
 				mode: mode, providerKind: modelcheck.IgnoresKeys, pause: modelcheck.AnyPause,
 				with: func(w *modelcheck.Scenario) {
 					w.Reconcilers, w.Reconciliations, w.OperatorActions, w.Clock = 0, 0, 0, 1
-				}, beside: modelcheck.OneLeaseHolder,
+				}, ignores: modelcheck.OneLeaseHolder,
 			}, // Leases may overlap, but the late worker's StartStep is rejected.
 			{
 				name: "plain, looks up, timing holds", mode: mode, providerKind: modelcheck.IgnoresKeys,

@@ -8,9 +8,9 @@ import (
 	"github.com/claimonce/claimonce/tests/modelcheck"
 )
 
-// mistakes returns a hook that, for events of type E, makes the rules treat a record in the given state as if it were
+// treatAs returns a hook that, for events of type E, makes the rules treat a record in the given state as if it were
 // in the other state.
-func mistakes[E event](state, other store.State) func(*ruleSet, *record, *event, *time.Time) {
+func treatAs[E event](state, other store.State) func(*ruleSet, *record, *event, *time.Time) {
 	return func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
 		if is[E](*ev) && rec.State == state {
 			rec.State = other
@@ -20,11 +20,11 @@ func mistakes[E event](state, other store.State) func(*ruleSet, *record, *event,
 
 // completedMutants returns mutants that reopen a completed operation or erase data from a record.
 func completedMutants() []mutant {
-	return plainPayouts([]mutant{
+	return withDefaultMode([]mutant{
 		{
 			name: "allow-retry reopens a completed operation", breaks: modelcheck.CompletedStays,
 			payout: &faults{OperatorActions: 1},
-			before: mistakes[rules.OperatorOverride](store.StateCompleted, store.StateFailed),
+			before: treatAs[rules.OperatorOverride](store.StateCompleted, store.StateFailed),
 		},
 		{
 			name: "terminate treats every completed record as imported", breaks: modelcheck.CompletedStays,
@@ -55,25 +55,25 @@ func completedMutants() []mutant {
 // terminatedMutants returns mutants that let a terminated operation run again or mark it as failed.
 func terminatedMutants() []mutant {
 	const terminated = store.StateTerminated
-	return plainPayouts([]mutant{
+	return withDefaultMode([]mutant{
 		{
 			name: "a redelivery runs terminated work", breaks: modelcheck.TerminatedStays,
 			payout: &faults{Errors: 1, OperatorActions: 1},
-			before: mistakes[rules.Claim](terminated, store.StateRetryable),
+			before: treatAs[rules.Claim](terminated, store.StateRetryable),
 		},
 		{
 			name: "a late step reopens terminated work", breaks: modelcheck.TerminatedStays,
 			payout: &faults{OperatorActions: 1, Pause: modelcheck.AnyPause},
-			before: mistakes[rules.ReleaseClaim](terminated, store.StateFailed),
+			before: treatAs[rules.ReleaseClaim](terminated, store.StateFailed),
 		},
 		{
 			name: "a late MarkUnknown reopens terminated work", breaks: modelcheck.TerminatedStays,
 			payout: &faults{BadRequests: 1, OperatorActions: 1, Pause: modelcheck.AnyPause},
-			before: mistakes[rules.MarkUnknown](terminated, store.StateRetryable),
+			before: treatAs[rules.MarkUnknown](terminated, store.StateRetryable),
 		},
 		{
 			name: "a paused owner begins a step of terminated work", breaks: modelcheck.TerminatedStays,
-			payout: &faults{OperatorActions: 1}, before: mistakes[rules.StartStep](terminated, store.StateInProgress),
+			payout: &faults{OperatorActions: 1}, before: treatAs[rules.StartStep](terminated, store.StateInProgress),
 		},
 		{
 			name: "terminate marks the record as failed", breaks: modelcheck.NoOperatorFails,

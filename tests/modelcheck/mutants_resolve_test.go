@@ -89,7 +89,7 @@ func resolveMutants() []mutant {
 
 // lookupMutants returns mutants that break the rules for how reconcilers and operators resolve a payout.
 func lookupMutants() []mutant {
-	return plainPayouts(append(happenedMutants("a reconciler", faults{BadRequests: 1, Reconciliations: 1}),
+	return withDefaultMode(append(happenedMutants("a reconciler", faults{BadRequests: 1, Reconciliations: 1}),
 		append(happenedMutants("an operator", faults{BadRequests: 1, OperatorActions: 1}), partialMutants()...)...))
 }
 
@@ -167,7 +167,7 @@ func givesUp(ev event) bool {
 
 // giveUpMutants returns mutants that let a handler give up even though the operation may have had an effect.
 func giveUpMutants() []mutant {
-	return plainPayouts([]mutant{
+	return withDefaultMode([]mutant{
 		{
 			name: "a handler gives up although an earlier attempt is in doubt", breaks: modelcheck.NoFalseNothing,
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys,

@@ -12,7 +12,7 @@ import (
 
 // completedStepMutants returns mutants that let a completed step run again or be reported as having had no effect.
 func completedStepMutants() []mutant {
-	return plainPayouts([]mutant{
+	return withDefaultMode([]mutant{
 		{
 			name: "a completed step is not stored", breaks: modelcheck.EffectAtMostOnce, payout: &faults{Errors: 1},
 			after: func(_ record, _ event, _ time.Time, d *rules.Decision) { dropSteps(d, store.StepCompleted) },
@@ -68,7 +68,7 @@ func completedStepMutants() []mutant {
 
 // stepMutants returns mutants that break the rules for declined steps and steps with an unknown outcome.
 func stepMutants() []mutant {
-	return plainPayouts([]mutant{
+	return withDefaultMode([]mutant{
 		{
 			name: "a decline is not stored", breaks: modelcheck.NoneStranded,
 			payout: &faults{Errors: 1, BadRequests: 1, Reconciliations: 1},
@@ -109,7 +109,7 @@ func stepMutants() []mutant {
 			name: "a rejection after an unknown outcome counts as a decline", breaks: modelcheck.PayoutIsConsistent,
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys, payout: &faults{Errors: 1, BadRequests: 1},
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
-				if slices.ContainsFunc(endsOf(*ev), func(m store.Step) bool { return m.State == store.StepDeclined }) {
+				if slices.ContainsFunc(outcomesOf(*ev), func(m store.Step) bool { return m.State == store.StepDeclined }) {
 					rec.UnknownEffect = store.UnknownEffectNone
 				}
 			},
@@ -118,7 +118,7 @@ func stepMutants() []mutant {
 			name: "a step gets a new key after an unknown outcome", breaks: modelcheck.EffectAtMostOnce,
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys, payout: &faults{Errors: 1, BadRequests: 1},
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
-				if slices.ContainsFunc(endsOf(*ev), func(m store.Step) bool { return m.Epoch > 0 }) {
+				if slices.ContainsFunc(outcomesOf(*ev), func(m store.Step) bool { return m.Epoch > 0 }) {
 					rec.UnknownEffect = store.UnknownEffectNone
 				}
 			},
@@ -135,8 +135,8 @@ func stepMutants() []mutant {
 	})
 }
 
-// plainPayouts applies defaults to mutants that don't set a mode: RerunUnlessStarted and a provider that ignores keys.
-func plainPayouts(all []mutant) []mutant {
+// withDefaultMode applies defaults to mutants that don't set a mode: RerunUnlessStarted and a provider that ignores keys.
+func withDefaultMode(all []mutant) []mutant {
 	for i := range all {
 		if all[i].mode == 0 {
 			all[i].mode, all[i].providerKind = store.RerunUnlessStarted, modelcheck.IgnoresKeys
@@ -155,9 +155,9 @@ func dropSteps(d *rules.Decision, state store.StepState) {
 	}
 }
 
-// endsOf returns the step outcomes in ev if it is one of the events that can be the first to save a provider's
+// outcomesOf returns the step outcomes in ev if it is one of the events that can be the first to save a provider's
 // rejection.
-func endsOf(ev event) []store.Step {
+func outcomesOf(ev event) []store.Step {
 	switch e := ev.(type) {
 	case rules.RenewLease:
 		return e.StepOutcomes

@@ -132,7 +132,7 @@ func claimMutants() []mutant {
 		{
 			name: "a takeover does not allow for clock skew", breaks: modelcheck.OneLeaseHolder,
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys,
-			with: func(w *modelcheck.Scenario) { w.FastOnes = true },
+			with: func(w *modelcheck.Scenario) { w.FastClocks = true },
 			before: func(r *ruleSet, rec *record, ev *event, _ *time.Time) {
 				if is[rules.Claim](*ev) && rec.State == store.StateInProgress {
 					r.MaxClockSkew = 0
@@ -188,7 +188,7 @@ func claimMutants() []mutant {
 		{
 			name: "a completed record expires without allowing for clock skew", breaks: modelcheck.CompletedStays,
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys,
-			with: func(w *modelcheck.Scenario) { w.Windows, w.FastOnes = 1, true },
+			with: func(w *modelcheck.Scenario) { w.Windows, w.FastClocks = 1, true },
 			before: func(r *ruleSet, rec *record, ev *event, now *time.Time) {
 				if is[rules.Claim](*ev) && rec.State == store.StateCompleted {
 					r.MaxClockSkew = 0

@@ -37,13 +37,13 @@ const (
 // A Scenario defines the bounds of a search: a recovery mode (whether a handler runs again after a crash), a provider,
 // and the maximum number of faults of each kind.
 type Scenario struct {
-	Mode     store.RecoveryMode
-	Provider ProviderKind
-	Pause    MaxWorkerPause
-	FastOnes bool // clocks may be ahead by maxClockSkew, the most that the rules tolerate
-	Payout   bool // the handler has two steps, and a third that compensates for a decline
-	OneStep  bool // the handler has one step, but unlike with a consumer.Call, the claim does not record it
-	Call     bool // the handler is a consumer.Call, even where a job without steps would be safe
+	Mode       store.RecoveryMode
+	Provider   ProviderKind
+	Pause      MaxWorkerPause
+	FastClocks bool // clocks may be ahead by maxClockSkew, the most that the rules tolerate
+	Payout     bool // the handler has two steps, and a third that compensates for a decline
+	OneStep    bool // the handler has one step, but unlike with a consumer.Call, the claim does not record it
+	Call       bool // the handler is a consumer.Call, even where a job without steps would be safe
 
 	Workers     uint8 // at most three
 	Deliveries  uint8 // deliveries per worker
@@ -168,7 +168,7 @@ func (m *model) possibleSkews(s *worldState) []clockSkew {
 	switch {
 	case m.Clock > s.faultsUsed.clocks:
 		return allClocks[:]
-	case m.FastOnes:
+	case m.FastClocks:
 		return allClocks[:farOff]
 	}
 	return allClocks[:fast]

@@ -16,7 +16,7 @@ import (
 // after a lookup has found nothing.
 func checkStates(stateOf modelcheck.StateFunc, seen map[rules.State]bool) string {
 	for _, r := range table() {
-		if r.breaks != 0 || r.beside&modelcheck.NoFalseNothing != 0 {
+		if r.breaks != 0 || r.ignores&modelcheck.NoFalseNothing != 0 {
 			continue
 		}
 		scenarios := []modelcheck.Scenario{r.withOperators(modelcheck.Scenario{
@@ -36,7 +36,7 @@ func checkStates(stateOf modelcheck.StateFunc, seen map[rules.State]bool) string
 	return ""
 }
 
-func TestEachStateKeepsItsPromise(t *testing.T) {
+func TestUserVisibleStatesMatchActualBehavior(t *testing.T) {
 	t.Parallel()
 	seen := map[rules.State]bool{}
 	if broken := checkStates(rules.StateOf, seen); broken != "" {

@@ -77,9 +77,9 @@ func (m *mix) sendBacklogs() {
 	}
 }
 
-// meetUnhealthyWorker injects a fault into the first process and checks that the others take over. Afterward, either
+// runUnhealthyWorker injects a fault into the first process and checks that the others take over. Afterward, either
 // the process is replaced or the fault clears.
-func (m *mix) meetUnhealthyWorker() {
+func (m *mix) runUnhealthyWorker() {
 	p := m.fleet[0]
 	if m.lead > 0 { // Make the fault strike while handlers are running.
 		m.send(m.scopes[0], 3*groupSize, 0)
@@ -113,7 +113,7 @@ func (m *mix) breakProcess(p *member) {
 	}
 }
 
-func (m *mix) meetUnknownOutcomes() {
+func (m *mix) runUnknownOutcomes() {
 	setTimeouts := func(on bool) {
 		m.locked(func() {
 			for _, p := range m.fleet[:m.timingOut] {
@@ -127,7 +127,7 @@ func (m *mix) meetUnknownOutcomes() {
 	m.checkF7HealthyWorkersTakeOver()
 }
 
-func (m *mix) meetMixedErrors() {
+func (m *mix) runMixedErrors() {
 	m.locked(func() { m.troubled = true })
 	m.sendBacklogs()
 	part := m.lasts / time.Duration(m.restarts+1)
@@ -158,13 +158,13 @@ func (m *mix) bankFails(p *member, o *mixPayout, attempt int, key string) (takes
 		m.checkF9UnknownOutcomesAreFewLocked(p)
 		return 0, true
 	}
-	if !m.hasFailingBank() || !m.troubled || m.incident == mixedErrors && !o.scope.luck.one(3) {
+	if !m.hasFailingBank() || !m.troubled || m.incident == mixedErrors && !o.scope.rng.one(3) {
 		return 0, false
 	}
 	o.failures++
 	o.failedAt = time.Now()
-	percentile := o.scope.luck.IntN(100)
-	if percentile >= 60 && o.scope.luck.one(5) { // A reset or a timeout can hide a payment.
+	percentile := o.scope.rng.IntN(100)
+	if percentile >= 60 && o.scope.rng.one(5) { // A reset or a timeout can hide a payment.
 		o.paidUnder = key
 	}
 	if percentile >= 80 {

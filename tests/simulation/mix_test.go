@@ -50,7 +50,7 @@ type scope struct {
 	trouble
 
 	name        string
-	luck        chances
+	rng         chances
 	limit       bucket
 	sent        int
 	unpaid, bad int // payout counts; unpaid excludes the bad payouts, which can never succeed
@@ -123,7 +123,7 @@ func newMix(t *testing.T, seed uint64, p plan) *mix {
 	for i, its := range p.troubles {
 		name := fmt.Sprint("tenant", i)
 		m.scopes = append(m.scopes, &scope{
-			trouble: its, name: name, luck: dice.about(name), limit: bucket{rate: 1, burst: 1, at: time.Now()},
+			trouble: its, name: name, rng: dice.about(name), limit: bucket{rate: 1, burst: 1, at: time.Now()},
 		})
 	}
 	if m.over == overKafka {
@@ -161,7 +161,7 @@ func (m *mix) start() *member {
 		held: map[*queue.Message]*mixPayout{}, partial: map[*mixPayout]bool{}, budgets: map[*scope]*budget{},
 	}
 	cfg := consumer.Config{
-		Operation: operationName, Source: watched{m.broker.source(), m, p}, Store: memberStore{m, p},
+		Operation: operationName, Source: spySource{m.broker.source(), m, p}, Store: memberStore{m, p},
 		Workers: m.workers, Recovery: dedupe.SameKey(24 * time.Hour),
 		MaxPartial: m.maxPartial,
 		Handler: consumer.JSON(func(ctx context.Context, op *dedupe.Operation, t ticket) (string, error) {
@@ -277,7 +277,7 @@ func (m *mix) unpaidLocked() int {
 	return n
 }
 
-func (m *mix) badInAll() (n int) {
+func (m *mix) totalBad() (n int) {
 	for _, c := range m.scopes {
 		n += c.bad
 	}
@@ -350,7 +350,7 @@ func (m *mix) isUnavailableLocked(o *mixPayout) bool {
 	c := o.scope
 	isUnavailable := o.bad
 	if m.troubled && !isUnavailable {
-		isUnavailable = c.kind == down || c.kind == flaky && c.luck.one(3) || c.kind == limited && !c.limit.take()
+		isUnavailable = c.kind == down || c.kind == flaky && c.rng.one(3) || c.kind == limited && !c.limit.take()
 	}
 	if isUnavailable {
 		o.scope.unavailable = true

@@ -172,8 +172,8 @@ func (m *mix) kafkaRecords(tickets []ticket) (all []*kgo.Record) {
 	return all
 }
 
-// watched wraps a source to track which messages its process holds.
-type watched struct {
+// spySource wraps a source to track which messages its process holds.
+type spySource struct {
 	queue.Source
 
 	m *mix
@@ -181,7 +181,7 @@ type watched struct {
 }
 
 // Receive implements [queue.Source].
-func (w watched) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+func (w spySource) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	messages, err := w.Source.Receive(ctx, limit)
 	w.m.locked(func() {
 		if ctx.Err() != nil {
@@ -205,7 +205,7 @@ func (w watched) Receive(ctx context.Context, limit int) ([]*queue.Message, erro
 }
 
 // Settle implements [queue.Source].
-func (w watched) Settle(ctx context.Context, message *queue.Message, d queue.Settlement) (bool, error) {
+func (w spySource) Settle(ctx context.Context, message *queue.Message, d queue.Settlement) (bool, error) {
 	w.m.locked(func() {
 		if o := w.p.held[message]; o != nil {
 			o.holders--

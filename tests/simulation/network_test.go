@@ -31,14 +31,14 @@ func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := l.p.awake(); err != nil {
+	if err := l.p.waitIfFrozen(); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(l.p.alive, cancel)()
-	res, err := l.faulty(ctx, r, body)
-	if err := l.p.awake(); err != nil {
+	res, err := l.injectFaults(ctx, r, body)
+	if err := l.p.waitIfFrozen(); err != nil {
 		return nil, err
 	}
 	return res, err
@@ -54,20 +54,20 @@ func read(r *http.Request) ([]byte, error) {
 
 // These cumulative percentages determine which fault is injected into a call that was selected for one.
 const (
-	requestLost  = 15
-	responseLost = requestLost + 25
-	unavailable  = responseLost + 15
-	doneAndSaid  = unavailable + 10 // the request takes effect, but the caller gets an error
-	throttled    = doneAndSaid + 10
-	landsLate    = throttled + 5 // the caller gives up, and the request arrives later
-	slowThere    = landsLate + 10
+	requestLost      = 15
+	responseLost     = requestLost + 25
+	unavailable      = responseLost + 15
+	appliedButFailed = unavailable + 10 // the request takes effect, but the caller gets an error
+	throttled        = appliedButFailed + 10
+	landsLate        = throttled + 5 // the caller gives up, and the request arrives later
+	slowRequest      = landsLate + 10
 )
 
-// latest returns how long a request can stay in flight after its caller gives up. For provider calls, the limit keeps
+// maxLateArrival returns how long a request can stay in flight after its caller gives up. For provider calls, the limit keeps
 // the total of this delay and onItsWay below providerTimeout.
-func latest(call string) time.Duration {
+func maxLateArrival(call string) time.Duration {
 	if strings.Contains(call, "/") {
-		return providerTimeout - onItsWay - clientTimeout
+		return providerTimeout - providerDelay - clientTimeout
 	}
 	return 2 * time.Minute
 }
@@ -80,14 +80,14 @@ func (s *simulation) chanceFor(call string) int {
 	return s.chance
 }
 
-func (l link) troubled(ctx context.Context, r *http.Request, body []byte) (*http.Response, error) {
-	call, subject := what(r, body, l.p.name)
+func (l link) injectNetworkFault(ctx context.Context, r *http.Request, body []byte) (*http.Response, error) {
+	call, subject := describeCall(r, body, l.p.name)
 	c := l.p.dice.about(call + " " + subject)
 	if !l.p.chaosActive.Load() || c.IntN(100) >= l.p.chanceFor(call) {
 		return l.forward(ctx, r, body)
 	}
 	l.p.count(tally{troubles: 1})
-	key := keyed.FindString(subject)
+	key := keyPattern.FindString(subject)
 	switch n := c.IntN(100); {
 	case n < requestLost:
 		l.p.note(l.p.name, key, "%s never arrives", call)
@@ -99,14 +99,14 @@ func (l link) troubled(ctx context.Context, r *http.Request, body []byte) (*http
 	case n < unavailable:
 		l.p.note(l.p.name, key, "%s finds the service unavailable", call)
 		return errorResponse(r, http.StatusInternalServerError, "InternalServerError"), nil
-	case n < doneAndSaid:
+	case n < appliedButFailed:
 		l.p.note(l.p.name, key, "%s takes effect but returns an error", call)
 		_, _ = l.forward(ctx, r, body)
 		return errorResponse(r, http.StatusInternalServerError, "InternalServerError"), nil
 	case n < throttled:
 		return errorResponse(r, http.StatusBadRequest, "ThrottlingException"), nil
 	case n < landsLate:
-		d := c.upTo(latest(call))
+		d := c.upTo(maxLateArrival(call))
 		l.p.note(l.p.name, key, "%s appears to fail, but arrives after %v", call, d)
 		l.p.all.Go(func() {
 			<-time.After(d)
@@ -114,7 +114,7 @@ func (l link) troubled(ctx context.Context, r *http.Request, body []byte) (*http
 			_, _ = l.forward(context.WithoutCancel(ctx), r, body)
 		})
 		return nil, errReset
-	case n < slowThere:
+	case n < slowRequest:
 		if err := workertest.SleepContext(ctx, c.upTo(15*time.Second)); err != nil {
 			return nil, err
 		}
@@ -133,22 +133,22 @@ func (l link) forward(ctx context.Context, r *http.Request, body []byte) (*http.
 	ahead := l.p.ahead.Load()
 	res, err := l.base.RoundTrip(own)
 	if err == nil && strings.HasPrefix(r.Header.Get("X-Amz-Target"), "DynamoDB") {
-		l.p.told.Store(ahead)
+		l.p.knownSkew.Store(ahead)
 	}
 	return res, err
 }
 
-// keyed matches an operation key in a request.
-var keyed = regexp.MustCompile(`op-[0-9]+`)
+// keyPattern matches an operation key in a request.
+var keyPattern = regexp.MustCompile(`op-[0-9]+`)
 
-// what returns the name and the subject of a call. The subject is the operation key in the body, or the caller if there
+// describeCall returns the name and the subject of a call. The subject is the operation key in the body, or the caller if there
 // is none.
-func what(r *http.Request, body []byte, caller string) (call, subject string) {
+func describeCall(r *http.Request, body []byte, caller string) (call, subject string) {
 	_, call, _ = strings.Cut(r.Header.Get("X-Amz-Target"), ".")
 	if call == "" {
 		call = r.Method + " " + r.URL.Path
 	}
-	if key := keyed.Find(body); key != nil {
+	if key := keyPattern.Find(body); key != nil {
 		return call, string(key)
 	}
 	return call, caller
@@ -163,15 +163,15 @@ func errorResponse(r *http.Request, status int, code string) *http.Response {
 	}
 }
 
-// A wire dials the Kafka broker on behalf of a process. Its connections close when the process crashes and stall while
+// A brokerDialer dials the Kafka broker on behalf of a process. Its connections close when the process crashes and stall while
 // it is paused.
-type wire struct {
+type brokerDialer struct {
 	p    *process
 	base func(ctx context.Context, network, host string) (net.Conn, error)
 }
 
-func (w wire) dial(ctx context.Context, network, host string) (net.Conn, error) {
-	if err := w.p.awake(); err != nil {
+func (w brokerDialer) dial(ctx context.Context, network, host string) (net.Conn, error) {
+	if err := w.p.waitIfFrozen(); err != nil {
 		// Delay the error, because the client would otherwise redial in a tight loop until its next metadata refresh.
 		// That refresh would never come, since fake time advances only when all goroutines are blocked.
 		select {
@@ -198,7 +198,7 @@ type connection struct {
 // Read implements [net.Conn]. It occasionally drops the response and closes the connection.
 func (c *connection) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if err := c.p.awake(); err != nil {
+	if err := c.p.waitIfFrozen(); err != nil {
 		return 0, err
 	}
 	if c.p.chaosActive.Load() && c.p.dice.about("answers to "+c.p.name).IntN(1000) < c.p.chance {
@@ -210,7 +210,7 @@ func (c *connection) Read(b []byte) (int, error) {
 }
 
 func (c *connection) Write(b []byte) (int, error) {
-	if err := c.p.awake(); err != nil {
+	if err := c.p.waitIfFrozen(); err != nil {
 		return 0, err
 	}
 	return c.Conn.Write(b)

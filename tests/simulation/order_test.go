@@ -52,8 +52,8 @@ func orderOf(key, body string) order {
 type demand struct {
 	order
 
-	copies []time.Duration // when each copy of the message is sent
-	rival  time.Duration   // when the same key is sent with a different amount, or 0 for never
+	copies     []time.Duration // when each copy of the message is sent
+	conflictAt time.Duration   // when the same key is sent with a different amount, or 0 for never
 }
 
 const (
@@ -75,7 +75,7 @@ func demands(d *dice, r row, during time.Duration) (all []demand) {
 			w.copies = append(w.copies, c.upTo(during).Truncate(burst))
 		}
 		if c.one(4) {
-			w.rival = c.upTo(during).Truncate(burst) + 1
+			w.conflictAt = c.upTo(during).Truncate(burst) + 1
 		}
 		all = append(all, w)
 	}
@@ -100,8 +100,8 @@ func (s *simulation) produce(p *process, all []demand) {
 		for _, at := range d.copies {
 			send(d.order, at)
 		}
-		if d.rival > 0 {
-			send(d.other(), d.rival)
+		if d.conflictAt > 0 {
+			send(d.other(), d.conflictAt)
 		}
 	}
 }

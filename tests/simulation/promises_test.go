@@ -15,7 +15,7 @@ const (
 
 	resumesWithin        = 15 * time.Second
 	perTroubledScope     = 200 * time.Millisecond
-	besideSuccesses      = 5 * time.Minute
+	partialOutageDelay   = 5 * time.Minute
 	beyondParkedLimit    = time.Hour * 11 / 10 // Jitter adds up to 10%.
 	afterARestart        = 16 * time.Minute * 11 / 10
 	listedAfter          = 4 * time.Hour
@@ -70,7 +70,7 @@ func (m *mix) checkF1HealthyScopeGetsItsShare(end time.Time) {
 
 // f1AppliesLocked reports whether F1 is guaranteed in this run, given its documented limitations.
 func (m *mix) f1AppliesLocked() bool {
-	waiting := m.unpaidLocked() + m.badInAll()
+	waiting := m.unpaidLocked() + m.totalBad()
 	switch {
 	case m.maxPartial > 0: // MaxPartial limits the money at risk, so it takes precedence over F1.
 		return false
@@ -214,7 +214,7 @@ func (m *mix) checkF4WorkResumes() {
 	m.locked(func() {
 		for c, limit := range limits {
 			if c.inQueue || m.hasFailingBank() {
-				limit += m.awayLocked(c) + backlog
+				limit += m.brokerWaitLocked(c) + backlog
 			}
 			if took := c.resumedAt.Sub(ended); took > limit {
 				m.complainLocked("F4: %s resumed after %v, want at most %v: %+v", c.name, took, limit, c.trouble)
@@ -231,7 +231,7 @@ func (m *mix) checkF4AllIsPaid(when string, extra time.Duration) {
 	m.locked(func() { work = extra + m.timeForAllLocked() })
 	for !m.await(began.Add(limit), func() bool { return m.unpaidLocked() == 0 }) {
 		before := limit
-		m.locked(func() { limit = work + m.longestExcuseLocked() })
+		m.locked(func() { limit = work + m.longestWaitLocked() })
 		if limit <= before {
 			m.fatalf("F4: %s, payouts are still unpaid after %v", when, before)
 		}
@@ -239,9 +239,9 @@ func (m *mix) checkF4AllIsPaid(when string, extra time.Duration) {
 }
 
 func (m *mix) resumeLimitLocked(c *scope) time.Duration {
-	limit := m.excuseLocked(c) + m.timeForTurns(1)
+	limit := m.maxHeldWaitLocked(c) + m.timeForTurns(1)
 	if m.maxPartial > 0 { // The scope may have to wait for any other scope's partially completed payouts.
-		limit = m.longestExcuseLocked() + m.timeForTurns(m.maxPartial+m.workers)
+		limit = m.longestWaitLocked() + m.timeForTurns(m.maxPartial+m.workers)
 	}
 	return limit + c.untilTakeover()
 }
@@ -266,8 +266,8 @@ func (m *mix) holdsGoodPayoutLocked(c *scope) bool {
 	return false
 }
 
-// excuseLocked returns the longest that F4 allows a held message to wait when slots are free.
-func (m *mix) excuseLocked(c *scope) time.Duration {
+// maxHeldWaitLocked returns the longest that F4 allows a held message to wait when slots are free.
+func (m *mix) maxHeldWaitLocked(c *scope) time.Duration {
 	wait := max(resumesWithin, time.Duration(len(m.scopes))*perTroubledScope)
 	wait += time.Duration(c.bad)*resumesWithin + c.retryAfter + slack
 	wait += m.fault.delay() // Calls that started during the fault still occupy their slots.
@@ -278,13 +278,13 @@ func (m *mix) excuseLocked(c *scope) time.Duration {
 		wait += bankTimeout
 	}
 	if c.passed {
-		wait += besideSuccesses
+		wait += partialOutageDelay
 	}
 	return wait
 }
 
-// awayLocked returns the longest that F4 allows a nacked message to wait in the broker.
-func (m *mix) awayLocked(c *scope) time.Duration {
+// brokerWaitLocked returns the longest that F4 allows a nacked message to wait in the broker.
+func (m *mix) brokerWaitLocked(c *scope) time.Duration {
 	switch {
 	case c.requeued && !m.fitsParkedLimit(m.backlogs()): // An evicted message can wait longer than a failed one.
 		return beyondParkedLimit
@@ -307,10 +307,10 @@ func (m *mix) backlogs() (messages int) {
 	return messages
 }
 
-// longestExcuseLocked returns the longest delay that F4 allows for any message in any scope.
-func (m *mix) longestExcuseLocked() (longest time.Duration) {
+// longestWaitLocked returns the longest delay that F4 allows for any message in any scope.
+func (m *mix) longestWaitLocked() (longest time.Duration) {
 	for _, c := range m.scopes {
-		longest = max(longest, m.excuseLocked(c)+m.awayLocked(c))
+		longest = max(longest, m.maxHeldWaitLocked(c)+m.brokerWaitLocked(c))
 	}
 	return longest
 }

@@ -129,7 +129,7 @@ func (q *sqsQueue) RoundTrip(r *http.Request) (*http.Response, error) {
 		return res, err
 	}
 	if call != "ReceiveMessage" {
-		return res, q.deleted(sent, before)
+		return res, q.checkDeleted(sent, before)
 	}
 	if q.s.fifo != nil {
 		q.s.fifo.noteDeadLetters(q.deadLetters())
@@ -190,8 +190,8 @@ func (q *sqsQueue) again(handle string, after time.Duration) {
 	}
 }
 
-// deleted checks each message that a delete request actually removed from the queue.
-func (q *sqsQueue) deleted(request []byte, before map[string]awstest.Message) error {
+// checkDeleted checks each message that a delete request actually removed from the queue.
+func (q *sqsQueue) checkDeleted(request []byte, before map[string]awstest.Message) error {
 	var in struct {
 		ReceiptHandle string
 		Entries       []struct{ ReceiptHandle string }
@@ -206,18 +206,18 @@ func (q *sqsQueue) deleted(request []byte, before map[string]awstest.Message) er
 		q.mu.Unlock()
 		_, was := before[m.ID]
 		if _, is := after[m.ID]; ok && was && !is {
-			q.s.gone(orderOf(m.Attributes[queue.DefaultKeyAttribute], m.Body))
+			q.s.checkRemoval(orderOf(m.Attributes[queue.DefaultKeyAttribute], m.Body))
 		}
 	}
 	return nil
 }
 
-// groupsInAll is the number of FIFO groups. It is small so that many messages queue up behind a failing one.
-const groupsInAll = 3
+// numGroups is the number of FIFO groups. It is small so that many messages queue up behind a failing one.
+const numGroups = 3
 
 func groupOf(key string) string {
 	n, _ := strconv.Atoi(strings.TrimPrefix(key, "op-"))
-	return fmt.Sprint("group-", n%groupsInAll)
+	return fmt.Sprint("group-", n%numGroups)
 }
 
 // fifo tracks the order of messages in a FIFO queue, independently of claimonce.

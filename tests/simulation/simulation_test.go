@@ -46,7 +46,7 @@ type transport interface {
 
 // planted describes a bug that is deliberately injected into every worker of a simulation.
 type planted struct {
-	store  func(*clocked) store.Store
+	store  func(*skewedStore) store.Store
 	source func(queue.Source) queue.Source
 }
 
@@ -114,7 +114,7 @@ func newSimulation(t *testing.T, seed uint64, r row, plant planted) *simulation 
 		kind = fakebank.IgnoresKeys // Arbitrary, because the provider is never called.
 	}
 	var err error
-	s.provider, err = fakebank.Open(fakebank.Config{KeyBehavior: kind, KeyTTL: memory, Hold: onItsWay})
+	s.provider, err = fakebank.Open(fakebank.Config{KeyBehavior: kind, KeyTTL: providerKeyTTL, Hold: providerDelay})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -181,9 +181,9 @@ func (s *simulation) run() {
 	for _, p := range fleet[1:] { // Finish with a single worker to reduce polling.
 		p.stop()
 	}
-	s.rest(all, fleet[0])
+	s.drainAndVerify(all, fleet[0])
 	fleet[0].stop()
-	<-time.After(latest("")) // Let in-flight requests arrive.
+	<-time.After(maxLateArrival("")) // Let in-flight requests arrive.
 	if s.topic != nil {
 		s.topic.broker.Close()
 	}
@@ -213,7 +213,7 @@ func (s *simulation) runChaos(fleet []*process) {
 			p.setClock(ahead.Truncate(time.Second))
 		}
 		if s.topic != nil {
-			s.topic.weather(c)
+			s.topic.injectBrokerError(c)
 		}
 		for i, p := range fleet {
 			if p.alive.Err() != nil { // Replace workers that died on their own, for example in a handler.
@@ -279,8 +279,8 @@ func (h *history) failed() bool {
 	return len(h.wrong) > 0
 }
 
-// complaints returns a description of each violation.
-func (h *history) complaints() (all []string) {
+// violations returns a description of each violation.
+func (h *history) violations() (all []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, l := range h.wrong {
@@ -289,8 +289,8 @@ func (h *history) complaints() (all []string) {
 	return all
 }
 
-// of formats the history. Unless everything is true, it omits the events of operations not involved in a violation.
-func (h *history) of(everything bool) string {
+// render formats the history. Unless everything is true, it omits the events of operations not involved in a violation.
+func (h *history) render(everything bool) string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var b strings.Builder

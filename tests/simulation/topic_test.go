@@ -32,12 +32,12 @@ type topic struct {
 	redrove int           // number of dead letters already redriven
 
 	mu      sync.Mutex
-	sent    map[spot]sent
+	sent    map[recordPos]sent
 	commits []commit
 }
 
-// A spot is the position of a record in the topic.
-type spot struct {
+// A recordPos is the position of a record in the topic.
+type recordPos struct {
 	partition int32
 	offset    int64
 }
@@ -51,13 +51,13 @@ type sent struct {
 
 // A commit is an offset commit, which marks all earlier records in the partition as done.
 type commit struct {
-	spot
+	recordPos
 
 	at time.Time
 }
 
 func newTopic(s *simulation) (*topic, error) {
-	q := &topic{s: s, sent: map[spot]sent{}}
+	q := &topic{s: s, sent: map[recordPos]sent{}}
 	var err error
 	q.broker, err = kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9092),
 		kfake.ListenFn(q.net.Listen), kfake.SeedTopics(partitions, workTopic),
@@ -74,7 +74,7 @@ func (q *topic) committed(r kmsg.Request) bool {
 	defer q.mu.Unlock()
 	for _, t := range r.(*kmsg.OffsetCommitRequest).Topics { //nolint:forcetypeassert // only commits are observed
 		for _, p := range t.Partitions {
-			q.commits = append(q.commits, commit{spot{p.Partition, p.Offset}, time.Now()})
+			q.commits = append(q.commits, commit{recordPos{p.Partition, p.Offset}, time.Now()})
 		}
 	}
 	return true
@@ -82,7 +82,7 @@ func (q *topic) committed(r kmsg.Request) bool {
 
 func (q *topic) options(p *process) []kgo.Opt {
 	return []kgo.Opt{
-		kgo.Dialer(wire{p, q.net.DialContext}.dial), kgo.DisableClientMetrics(),
+		kgo.Dialer(brokerDialer{p, q.net.DialContext}.dial), kgo.DisableClientMetrics(),
 		kgo.ClientID(p.name), kgo.MetadataMinAge(100 * time.Millisecond),
 		kgo.FetchMaxWait(10 * time.Second), // reduces the number of fetch calls
 	}
@@ -129,7 +129,7 @@ func (q *topic) produce(ctx context.Context, r *kgo.Record) error {
 	if source == "" {
 		source = fmt.Sprintf("%s/%d/%d", workTopic, r.Partition, r.Offset)
 	}
-	q.sent[spot{r.Partition, r.Offset}] = sent{orderOf(string(r.Key), string(r.Value)), source}
+	q.sent[recordPos{r.Partition, r.Offset}] = sent{orderOf(string(r.Key), string(r.Value)), source}
 	return nil
 }
 
@@ -228,8 +228,8 @@ func (q *topic) verify() {
 	}
 }
 
-// weather makes the broker briefly fail a random type of request with a random error.
-func (q *topic) weather(c chances) {
+// injectBrokerError makes the broker briefly fail a random type of request with a random error.
+func (q *topic) injectBrokerError(c chances) {
 	keys := []kmsg.Key{
 		kmsg.Fetch, kmsg.OffsetCommit, kmsg.OffsetFetch, kmsg.JoinGroup, kmsg.SyncGroup,
 		kmsg.Heartbeat, kmsg.FindCoordinator, kmsg.Produce, kmsg.LeaveGroup,
@@ -248,9 +248,9 @@ func (q *topic) weather(c chances) {
 	})
 }
 
-// bury removes dead members from the consumer group. Kafka does this when a session times out, but kfake never removes
+// removeDeadMembers removes dead members from the consumer group. Kafka does this when a session times out, but kfake never removes
 // a member that died between joining the group and requesting its assignment.
-func (q *topic) bury(alive func(name string) bool) error {
+func (q *topic) removeDeadMembers(alive func(name string) bool) error {
 	g := q.broker.GroupInfo(group)
 	if g == nil {
 		return nil

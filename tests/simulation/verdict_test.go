@@ -12,8 +12,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// gone is called for each message deleted from the queue. It checks that the order took effect or was dead-lettered.
-func (s *simulation) gone(o order) {
+// checkRemoval is called for each message deleted from the queue. It checks that the order took effect or was dead-lettered.
+func (s *simulation) checkRemoval(o order) {
 	done := slices.ContainsFunc(s.payments(o.key), func(p payment) bool { return p.amount == o.amount })
 	if !done && !slices.ContainsFunc(s.transport.deadLetters(), func(l deadLetter) bool { return l.order == o }) {
 		s.complain(o.key,
@@ -21,20 +21,20 @@ func (s *simulation) gone(o order) {
 	}
 }
 
-// paid is called after each provider response, so that a duplicate effect is reported as soon as it happens.
-func (s *simulation) paid(key string) {
+// checkPaidOnce is called after each provider response, so that a duplicate effect is reported as soon as it happens.
+func (s *simulation) checkPaidOnce(key string) {
 	if all := s.payments(key); s.row.once && len(all) > 1 {
 		s.complain(key, "took effect more than once: %v", all)
 	}
 }
 
-// rest verifies the outcome of a chaos run. It waits for the system to become idle, redrives the dead letters, and then
+// drainAndVerify verifies the outcome of a chaos run. It waits for the system to become idle, redrives the dead letters, and then
 // resends every request, checking the results after each phase.
-func (s *simulation) rest(all []demand, last *process) {
+func (s *simulation) drainAndVerify(all []demand, last *process) {
 	if s.topic != nil {
 		s.all.Go(func() {
 			<-time.After(time.Minute) // Give the stopped workers time to shut down.
-			if err := s.topic.bury(func(name string) bool { return name == last.name }); err != nil {
+			if err := s.topic.removeDeadMembers(func(name string) bool { return name == last.name }); err != nil {
 				s.t.Error(err)
 			}
 		})
@@ -55,7 +55,7 @@ func (s *simulation) rest(all []demand, last *process) {
 		s.redrive(all)
 	}
 	s.check(all, true)
-	s.again(all)
+	s.checkResends(all)
 }
 
 func (s *simulation) redrive(all []demand) {
@@ -66,18 +66,18 @@ func (s *simulation) redrive(all []demand) {
 	s.await("after a redrive", all)
 }
 
-// maxRest is how long the system may take to become idle. It is generous because an operation can repeatedly have an
+// drainTimeout is how long the system may take to become idle. It is generous because an operation can repeatedly have an
 // unknown outcome, be looked up, and run again until it is out of attempts.
-const maxRest = 12 * time.Hour
+const drainTimeout = 12 * time.Hour
 
 func (s *simulation) await(when string, all []demand) {
 	began, quiet := time.Now(), 0
-	for time.Since(began) < maxRest {
+	for time.Since(began) < drainTimeout {
 		if s.failed() {
 			return
 		}
 		<-time.After(time.Minute + time.Since(began)/8)
-		if s.transport.left() > 0 || slices.ContainsFunc(all, s.moves) {
+		if s.transport.left() > 0 || slices.ContainsFunc(all, s.isActive) {
 			quiet = 0
 		} else if quiet++; quiet == 2 { // Any in-flight requests have arrived by now.
 			s.note("", "", "the system is idle %s (took %v)", when, time.Since(began))
@@ -86,14 +86,14 @@ func (s *simulation) await(when string, all []demand) {
 	}
 	s.complain("", "the system did not become idle %s: %d messages remain", when, s.transport.left())
 	for _, d := range all {
-		if s.moves(d) {
+		if s.isActive(d) {
 			s.complain(d.key, "is still %v", s.record(d.key).State)
 		}
 	}
 }
 
-// moves reports whether the operation is still expected to make progress without an operator.
-func (s *simulation) moves(d demand) bool {
+// isActive reports whether the operation is still expected to make progress without an operator.
+func (s *simulation) isActive(d demand) bool {
 	if s.isRunning(d.key) {
 		return true
 	}
@@ -174,7 +174,7 @@ func (s *simulation) check(all []demand, last bool) {
 			bad(!listed[d.key] && (last || !listedLater), "unresolved but not listed as needing attention")
 			// Once the downstream key has expired, only an operator can resolve the outcome.
 			forgotten := s.row.kind == fakebank.ForgetsKeys && rec.ReasonCode == store.ReasonKeyExpired
-			bad(last && s.row.ends() && !d.declines() && !forgotten, "never finished")
+			bad(last && s.row.selfResolves() && !d.declines() && !forgotten, "never finished")
 		case store.StateInProgress:
 			bad(last || !s.stranded(rec), "lost")
 		default: // A record may be absent only if the message ran out of deliveries before it was claimed.
@@ -217,9 +217,9 @@ func (s *simulation) repliesOf(key string) map[string]bool {
 	return s.replies[key]
 }
 
-// again resends each request, followed by a different request with the same key. The duplicate must be replayed from
+// checkResends resends each request, followed by a different request with the same key. The duplicate must be replayed from
 // the record, and the different request must be rejected.
-func (s *simulation) again(all []demand) {
+func (s *simulation) checkResends(all []demand) {
 	producer := s.process("producer")
 	type before struct {
 		runs, paid, rejected int
@@ -241,7 +241,7 @@ func (s *simulation) again(all []demand) {
 		}
 		third := o
 		third.amount += 5000
-		was[d.key] = before{s.ran(d.key), len(s.payments(d.key)), rejected(third), s.record(d.key).State}
+		was[d.key] = before{s.runCount(d.key), len(s.payments(d.key)), rejected(third), s.record(d.key).State}
 		s.send(producer, o)
 		s.send(producer, third)
 	}
@@ -253,7 +253,7 @@ func (s *simulation) again(all []demand) {
 			third.amount = paid[0].amount
 		}
 		third.amount += 5000
-		if w.state == store.StateCompleted && (s.ran(d.key) != w.runs || len(s.payments(d.key)) != w.paid) {
+		if w.state == store.StateCompleted && (s.runCount(d.key) != w.runs || len(s.payments(d.key)) != w.paid) {
 			s.complain(d.key, "ran again for a duplicate although it was completed")
 		}
 		if rejected(third) == w.rejected {

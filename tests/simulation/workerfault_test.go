@@ -49,8 +49,8 @@ func (p *process) has(f workerFault) bool {
 	return p.fault == f && p.chaosActive.Load() && time.Now().Before(p.faultEnds)
 }
 
-// faulty applies the process's own fault to a call, followed by the random network faults that affect all processes.
-func (l link) faulty(ctx context.Context, r *http.Request, body []byte) (*http.Response, error) {
+// injectFaults applies the process's own fault to a call, followed by the random network faults that affect all processes.
+func (l link) injectFaults(ctx context.Context, r *http.Request, body []byte) (*http.Response, error) {
 	target := r.Header.Get("X-Amz-Target")
 	toProvider, toStore := target == "", strings.HasPrefix(target, "DynamoDB")
 	switch p := l.p; {
@@ -66,5 +66,5 @@ func (l link) faulty(ctx context.Context, r *http.Request, body []byte) (*http.R
 			return nil, err
 		}
 	}
-	return l.troubled(ctx, r, body)
+	return l.injectNetworkFault(ctx, r, body)
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestJudge(t *testing.T) {
+func TestVerdictForClassifiesCheckResults(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name   string
@@ -42,7 +42,7 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-func TestRaceThatIsListedMayHold(t *testing.T) {
+func TestIntermittentKnownDifferenceMayPass(t *testing.T) {
 	t.Parallel()
 	for err, want := range map[error]verdictKind{nil: holds, factDisprovedf("two won"): known} {
 		if v := verdictFor(awsFact{id: "A1"}, err, "sometimes two claims win", true); v.kind != want {
@@ -51,7 +51,7 @@ func TestRaceThatIsListedMayHold(t *testing.T) {
 	}
 }
 
-func TestReportHasALineAFactAndTheCounts(t *testing.T) {
+func TestReportHasOneLinePerFactAndSummary(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
 	printReport(&out, []factVerdict{
@@ -77,7 +77,7 @@ func TestReportHasALineAFactAndTheCounts(t *testing.T) {
 	}
 }
 
-func TestWantErrorCodeReportsWhatWasSeen(t *testing.T) {
+func TestWantErrorCodeReportsActualResult(t *testing.T) {
 	t.Parallel()
 	if err := wantErrorCode("it", nil, "A", "B"); err == nil || !strings.Contains(err.Error(), "accepted") {
 		t.Errorf("got %v, want an error saying that the call was accepted", err)
@@ -87,7 +87,7 @@ func TestWantErrorCodeReportsWhatWasSeen(t *testing.T) {
 	}
 }
 
-func TestKnownDifferencesAreRead(t *testing.T) {
+func TestKnownDifferencesAreParsed(t *testing.T) {
 	t.Parallel()
 	list, err := parseKnownFailures(strings.NewReader("# a comment\n\nA1 several claims win\n  A2\tit changes all \n"),
 		allFacts())
@@ -96,7 +96,7 @@ func TestKnownDifferencesAreRead(t *testing.T) {
 	}
 }
 
-func TestKnownDifferencesThatMakeNoSense(t *testing.T) {
+func TestInvalidKnownDifferencesAreRejected(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"A9999 no such fact":       `there is no fact "A9999"`,
@@ -112,7 +112,7 @@ func TestKnownDifferencesThatMakeNoSense(t *testing.T) {
 	}
 }
 
-func TestKnownDifferencesOfTheRepositoryAreReadable(t *testing.T) {
+func TestCheckedInKnownDifferencesAreValid(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("known/*.txt")
 	if err != nil || len(files) < 2 {

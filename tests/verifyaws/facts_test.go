@@ -64,7 +64,7 @@ func readPage(t *testing.T) (text string, rows []row) {
 	return string(raw), rows
 }
 
-func TestPageAndProgramListTheSameFacts(t *testing.T) {
+func TestReadmeAndProgramListTheSameFacts(t *testing.T) {
 	t.Parallel()
 	_, rows := readPage(t)
 	all := allFacts()
@@ -83,7 +83,7 @@ func TestPageAndProgramListTheSameFacts(t *testing.T) {
 	}
 }
 
-func TestEveryFactNamesItsSourceAndWhoReliesOnIt(t *testing.T) {
+func TestEveryFactListsItsSourceAndDependentCode(t *testing.T) {
 	t.Parallel()
 	text, rows := readPage(t)
 	used := regexp.MustCompile(`\[([a-z-]+)\]`)
@@ -103,7 +103,7 @@ func TestEveryFactNamesItsSourceAndWhoReliesOnIt(t *testing.T) {
 	}
 }
 
-func TestEveryFactCitesARecordOrSaysThatItHasNone(t *testing.T) {
+func TestEveryFactCitesEvidenceOrIsListedAsUnconfirmed(t *testing.T) {
 	t.Parallel()
 	text, rows := readPage(t)
 	_, records, _ := strings.Cut(text, recordsHeading)
@@ -119,7 +119,7 @@ func TestEveryFactCitesARecordOrSaysThatItHasNone(t *testing.T) {
 
 // The README's "relied on by" column must not contain stale references. A reference is either a path from the
 // repository root, or a file or identifier in the directory of the preceding path.
-func TestCodeThatReliesOnFactsIsThere(t *testing.T) {
+func TestReadmeCodeReferencesExist(t *testing.T) {
 	t.Parallel()
 	_, rows := readPage(t)
 	quoted := regexp.MustCompile("`([^`]+)`")
@@ -167,7 +167,7 @@ func contains(t *testing.T, folder, word string) bool {
 	return false
 }
 
-func TestIdsAndNamesAreUnique(t *testing.T) {
+func TestFactIDsAndNamesAreUnique(t *testing.T) {
 	t.Parallel()
 	taken := map[string]bool{}
 	for _, f := range allFacts() {

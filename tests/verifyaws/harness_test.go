@@ -96,8 +96,8 @@ func read(body io.ReadCloser) (object, error) {
 	return o, err
 }
 
-// envOf returns an environment whose clients reach a new emulator through b.
-func (b breaker) envOf(t *testing.T) *awsEnv {
+// newEnv returns an environment whose clients reach a new emulator through b.
+func (b breaker) newEnv(t *testing.T) *awsEnv {
 	t.Helper()
 	b.base = awstest.New().Client()
 	cfg := aws.Config{
@@ -108,11 +108,11 @@ func (b breaker) envOf(t *testing.T) *awsEnv {
 	return newAWSEnv(s, dynamodb.NewFromConfig(cfg), "test-", true)
 }
 
-// found runs the check for f against the faulty server and returns its error.
-func (b breaker) found(t *testing.T, f awsFact) (err error) {
+// runCheck runs the check for f against the faulty server and returns its error.
+func (b breaker) runCheck(t *testing.T, f awsFact) (err error) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := b.envOf(t)
+		w := b.newEnv(t)
 		if f.table {
 			w.table.create(t.Context(), w)
 		}
@@ -121,8 +121,8 @@ func (b breaker) found(t *testing.T, f awsFact) (err error) {
 	return err
 }
 
-// forget removes the named fields from requests.
-func forget(call string, names ...string) breaker {
+// omit removes the named fields from requests.
+func omit(call string, names ...string) breaker {
 	return breaker{call: call, onRequest: func(in object) {
 		for _, name := range names {
 			delete(in, name)
@@ -130,8 +130,8 @@ func forget(call string, names ...string) breaker {
 	}}
 }
 
-// setting overwrites the named request field if it is present.
-func setting(call, name string, value any) breaker {
+// setField overwrites the named request field if it is present.
+func setField(call, name string, value any) breaker {
 	return breaker{call: call, onRequest: func(in object) {
 		if _, ok := in[name]; ok {
 			in[name] = value
@@ -150,8 +150,8 @@ func accepting(call string, out object) breaker {
 	}}
 }
 
-// telling applies change to successful responses.
-func telling(call string, change func(out object)) breaker {
+// onSuccess applies change to successful responses.
+func onSuccess(call string, change func(out object)) breaker {
 	return breaker{call: call, onResponse: func(status int, out object, _ http.Header) int {
 		if status == http.StatusOK {
 			change(out)
@@ -170,8 +170,8 @@ func rejectingWith(call string, change func(out object, h http.Header)) breaker 
 	}}
 }
 
-// coded replaces the error code in error responses.
-func coded(call, code string) breaker {
+// withCode replaces the error code in error responses.
+func withCode(call, code string) breaker {
 	return rejectingWith(call, func(out object, h http.Header) {
 		out["__type"] = code
 		h.Del("X-Amzn-Query-Error")
@@ -180,7 +180,7 @@ func coded(call, code string) breaker {
 
 // eachMessage applies change to every received message.
 func eachMessage(change func(m object)) breaker {
-	return telling("ReceiveMessage", func(out object) {
+	return onSuccess("ReceiveMessage", func(out object) {
 		for _, m := range list(out["Messages"]) {
 			change(m)
 		}

@@ -31,8 +31,8 @@ func (h *harness) verify(ctx context.Context, p factsToCheck) (out string, err e
 	return buf.String(), err
 }
 
-// left returns the number of queues and tables that still exist.
-func (h *harness) left() int {
+// leftovers returns the number of queues and tables that still exist.
+func (h *harness) leftovers() int {
 	h.Helper()
 	ctx := context.WithoutCancel(h.Context())
 	queues, err := h.sqs.ListQueues(ctx, &sqs.ListQueuesInput{})
@@ -46,8 +46,8 @@ func (h *harness) left() int {
 	return len(queues.QueueUrls) + len(tables.TableNames)
 }
 
-// making returns a fact whose check creates a queue and then calls the given function.
-func making(more checkFunc) awsFact {
+// queueFact returns a fact whose check creates a queue and then calls the given function.
+func queueFact(more checkFunc) awsFact {
 	return awsFact{id: "A1", name: "making", check: func(ctx context.Context, w *awsEnv) error {
 		if _, err := w.newQueue(ctx); err != nil {
 			return err
@@ -56,7 +56,7 @@ func making(more checkFunc) awsFact {
 	}}
 }
 
-func TestAWholeRunHoldsAndLeavesNothing(t *testing.T) {
+func TestFullRunPassesAndCleansUp(t *testing.T) {
 	bubble(t, func(h *harness) {
 		out, err := h.verify(h.Context(), factsToCheck{facts: allFacts()})
 		if err != nil {
@@ -65,71 +65,71 @@ func TestAWholeRunHoldsAndLeavesNothing(t *testing.T) {
 		if !strings.Contains(out, " 0 do not hold, 0 gave no result,") {
 			t.Errorf("the output lacks a summary with zero failures:\n%s", out)
 		}
-		if n := h.left(); n > 0 {
+		if n := h.leftovers(); n > 0 {
 			t.Errorf("%d queues and tables were left behind", n)
 		}
 	})
 }
 
-func TestAFailedCheckLeavesNothing(t *testing.T) {
+func TestCleanupRunsAfterFailedCheck(t *testing.T) {
 	bubble(t, func(h *harness) {
 		out, err := h.verify(h.Context(), factsToCheck{facts: []awsFact{
-			making(func(context.Context, *awsEnv) error { return factDisprovedf("otherwise") }),
-			making(func(context.Context, *awsEnv) error { panic("a nil response") }),
+			queueFact(func(context.Context, *awsEnv) error { return factDisprovedf("otherwise") }),
+			queueFact(func(context.Context, *awsEnv) error { panic("a nil response") }),
 		}})
 		if err == nil || !strings.Contains(out, "DOES NOT HOLD: making: otherwise") ||
 			!strings.Contains(out, "NO RESULT: making: the check panicked while reading a response: a nil response") {
 			t.Errorf("verify: %v\n%s", err, out)
 		}
-		if n := h.left(); n > 0 {
+		if n := h.leftovers(); n > 0 {
 			t.Errorf("%d queues and tables were left behind", n)
 		}
 	})
 }
 
-func TestAnInterruptLeavesNothing(t *testing.T) {
+func TestCleanupRunsAfterInterrupt(t *testing.T) {
 	bubble(t, func(h *harness) {
 		ctx, interrupt := context.WithCancel(h.Context())
 		out, err := h.verify(ctx, factsToCheck{facts: []awsFact{
-			making(func(ctx context.Context, _ *awsEnv) error {
+			queueFact(func(ctx context.Context, _ *awsEnv) error {
 				interrupt()
 				return sleepContext(ctx, time.Hour)
 			}),
-			making(func(ctx context.Context, _ *awsEnv) error { return sleepContext(ctx, time.Hour) }),
+			queueFact(func(ctx context.Context, _ *awsEnv) error { return sleepContext(ctx, time.Hour) }),
 		}})
 		if err == nil || !strings.Contains(err.Error(), "interrupted") || strings.Count(out, "interrupted") != 2 {
 			t.Errorf("verify: %v\n%s", err, out)
 		}
-		if n := h.left(); n > 0 {
+		if n := h.leftovers(); n > 0 {
 			t.Errorf("%d queues and tables were left behind", n)
 		}
 	})
 }
 
 // A resource's name is recorded before the call that creates it, so it is cleaned up even if the response is lost.
-func TestWhatWasMadeWithoutAResponseIsDeleted(t *testing.T) {
+func TestResourceIsDeletedEvenIfCreateResponseIsLost(t *testing.T) {
 	bubble(t, func(h *harness) {
 		for _, call := range []string{"CreateQueue", "CreateTable"} {
 			h.server.Inject(awstest.FailAfter(call, http.StatusForbidden, "AccessDenied"))
 		}
 		out, err := h.verify(h.Context(), factsToCheck{
-			facts: []awsFact{making(func(context.Context, *awsEnv) error { return nil })},
+			facts: []awsFact{queueFact(func(context.Context, *awsEnv) error { return nil })},
 		})
 		if err == nil || !strings.Contains(out, "NO RESULT") {
 			t.Errorf("verify: %v\n%s", err, out)
 		}
-		if n := h.left(); n > 0 {
+		if n := h.leftovers(); n > 0 {
 			t.Errorf("%d queues and tables were left behind", n)
 		}
 	})
 }
 
-func TestWhatCannotBeDeletedIsNamed(t *testing.T) {
+func TestCleanupErrorListsRemainingResources(t *testing.T) {
 	bubble(t, func(h *harness) {
 		for _, call := range []string{"DeleteQueue", "DeleteTable"} {
 			h.server.Inject(awstest.FailBefore(call, http.StatusForbidden, "AccessDenied"))
 		}
-		_, err := h.verify(h.Context(), factsToCheck{facts: []awsFact{making(func(context.Context, *awsEnv) error {
+		_, err := h.verify(h.Context(), factsToCheck{facts: []awsFact{queueFact(func(context.Context, *awsEnv) error {
 			return nil
 		})}})
 		for _, want := range []string{"queue test-", "table test-", "created-by=claimonce-verifyaws"} {
@@ -137,13 +137,13 @@ func TestWhatCannotBeDeletedIsNamed(t *testing.T) {
 				t.Errorf("got %v, want an error with %q", err, want)
 			}
 		}
-		if n := h.left(); n != 2 {
+		if n := h.leftovers(); n != 2 {
 			t.Errorf("%d queues and tables were left behind, want 2", n)
 		}
 	})
 }
 
-func TestNothingIsMadeWhereNothingCanBeUsed(t *testing.T) {
+func TestNothingIsCreatedIfAccessIsDenied(t *testing.T) {
 	for _, call := range []string{"GetQueueUrl", "DescribeTable"} {
 		t.Run(call, func(t *testing.T) {
 			bubble(t, func(h *harness) {
@@ -153,7 +153,7 @@ func TestNothingIsMadeWhereNothingCanBeUsed(t *testing.T) {
 				if err == nil || !strings.Contains(err.Error(), "so nothing was created") || out != "" {
 					h.Errorf("verify: %v\n%s", err, out)
 				}
-				if n := h.left() + h.server.CallCount("CreateQueue") + h.server.CallCount("CreateTable"); n > 0 {
+				if n := h.leftovers() + h.server.CallCount("CreateQueue") + h.server.CallCount("CreateTable"); n > 0 {
 					h.Errorf("%d queues and tables were created, want none", n)
 				}
 			})
@@ -161,21 +161,21 @@ func TestNothingIsMadeWhereNothingCanBeUsed(t *testing.T) {
 	}
 }
 
-func TestKeepLeavesEverything(t *testing.T) {
+func TestKeepFlagSkipsCleanup(t *testing.T) {
 	bubble(t, func(h *harness) {
 		var out bytes.Buffer
 		err := runChecksAndCleanUp(h.Context(), options{prefix: "test-", keep: true},
-			factsToCheck{facts: []awsFact{making(func(context.Context, *awsEnv) error {
+			factsToCheck{facts: []awsFact{queueFact(func(context.Context, *awsEnv) error {
 				return nil
 			})}}, h.sqs, h.dynamo, &out)
 		if err != nil || !strings.Contains(out.String(), "Kept all resources with the prefix test-") ||
-			h.left() != 2 {
-			t.Errorf("verify: %v, %d left\n%s", err, h.left(), out.String())
+			h.leftovers() != 2 {
+			t.Errorf("verify: %v, %d left\n%s", err, h.leftovers(), out.String())
 		}
 	})
 }
 
-func TestCommandLine(t *testing.T) {
+func TestInvalidArgumentsAreRejected(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		args []string
@@ -196,7 +196,7 @@ func TestCommandLine(t *testing.T) {
 }
 
 // This test runs the whole command against a local server. It is not parallel because it sets environment variables.
-func TestNothingIsMadeWithoutConsent(t *testing.T) {
+func TestNothingIsCreatedWithoutConfirmation(t *testing.T) {
 	basetest.SetIsolatedAWSEnv(t, map[string]string{"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"})
 	h := newHarness(t)
 	l, err := h.server.Listen("127.0.0.1:0")

@@ -13,7 +13,7 @@ func messageMutants() []mutant {
 			[]string{"only-what-is-asked"},
 		},
 		{
-			"requested attributes are omitted", forget("ReceiveMessage", "MessageAttributeNames"),
+			"requested attributes are omitted", omit("ReceiveMessage", "MessageAttributeNames"),
 			[]string{"only-what-is-asked", "exact-messages", "moved-as-it-was", "moved-in-group", "redrive-is-new"},
 		},
 		{
@@ -43,19 +43,19 @@ func messageMutants() []mutant {
 			[]string{"group-on-standard", "fifo-attributes", "moved-in-group", "redrive-on-fifo", "group-in-order"},
 		},
 		{
-			"receives always use a one-second timeout", setting("ReceiveMessage", "VisibilityTimeout", 1),
+			"receives always use a one-second timeout", setField("ReceiveMessage", "VisibilityTimeout", 1),
 			[]string{"hidden-as-asked", "group-waits"},
 		},
 		{
-			"receives always use a one-hour timeout", setting("ReceiveMessage", "VisibilityTimeout", 3600),
+			"receives always use a one-hour timeout", setField("ReceiveMessage", "VisibilityTimeout", 3600),
 			[]string{"hidden-as-asked", "wakes-for-expired", "stale-handle", "stale-on-fifo"},
 		},
 		{
-			"visibility changes do nothing", setting("ChangeMessageVisibility", "VisibilityTimeout", 1000),
+			"visibility changes do nothing", setField("ChangeMessageVisibility", "VisibilityTimeout", 1000),
 			[]string{"given-back", "extended", "back-in-order"},
 		},
 		{
-			"visibility changes release the message", setting("ChangeMessageVisibility", "VisibilityTimeout", 0),
+			"visibility changes release the message", setField("ChangeMessageVisibility", "VisibilityTimeout", 0),
 			[]string{"extended", "delayed-head"},
 		},
 		{
@@ -71,7 +71,7 @@ func messageMutants() []mutant {
 		},
 		{
 			"an expired handle has the wrong error code",
-			coded("ChangeMessageVisibility", "com.amazonaws.sqs#OverLimit"),
+			withCode("ChangeMessageVisibility", "com.amazonaws.sqs#OverLimit"),
 			[]string{"hidden-after-delete"},
 		},
 		{
@@ -81,7 +81,7 @@ func messageMutants() []mutant {
 		},
 		{
 			"a second delete fails",
-			breaker{call: "DeleteMessage", onResponse: fromTheSecondOn(invalidParameter)},
+			breaker{call: "DeleteMessage", onResponse: afterFirstCall(invalidParameter)},
 			[]string{"deleted-twice"},
 		},
 		{
@@ -97,12 +97,12 @@ func messageMutants() []mutant {
 			},
 			[]string{"no-handle", "deleted-after-expiry", "group-waits"},
 		},
-		{"failed entries do not set SenderFault", telling("DeleteMessageBatch", func(out object) {
+		{"failed entries do not set SenderFault", onSuccess("DeleteMessageBatch", func(out object) {
 			for _, e := range list(out["Failed"]) {
 				e["SenderFault"] = false
 			}
 		}), []string{"deletes-in-part"}},
-		{"entries are swapped", telling("ChangeMessageVisibilityBatch", func(out object) {
+		{"entries are swapped", onSuccess("ChangeMessageVisibilityBatch", func(out object) {
 			for _, e := range list(out["Failed"]) {
 				e["Id"] = "1"
 			}
@@ -113,7 +113,7 @@ func messageMutants() []mutant {
 			[]string{"batch-rules"},
 		},
 		{
-			"polls do not wait", setting("ReceiveMessage", "WaitTimeSeconds", 0),
+			"polls do not wait", setField("ReceiveMessage", "WaitTimeSeconds", 0),
 			[]string{"waits-when-empty", "wakes-for-sent", "wakes-for-expired"},
 		},
 		{
@@ -132,22 +132,22 @@ func messageMutants() []mutant {
 
 func queueMutants() []mutant {
 	return []mutant{
-		{"queue attributes are misreported", telling("GetQueueAttributes", func(out object) {
+		{"queue attributes are misreported", onSuccess("GetQueueAttributes", func(out object) {
 			a := out["Attributes"].(object)
 			a["VisibilityTimeout"], a["RedrivePolicy"] = "1", "{}"
 		}), []string{"settings-are-told", "policy-is-told"}},
 		{
 			"the queue ARN is malformed",
-			telling("GetQueueAttributes", func(out object) { out["Attributes"].(object)["QueueArn"] = "sqs:queue" }),
+			onSuccess("GetQueueAttributes", func(out object) { out["Attributes"].(object)["QueueArn"] = "sqs:queue" }),
 			[]string{"address-of-queue"},
 		},
 		{
 			"GetQueueUrl returns the wrong URL",
-			telling("GetQueueUrl", func(out object) { out["QueueUrl"] = "http://aws.invalid/1/x" }),
+			onSuccess("GetQueueUrl", func(out object) { out["QueueUrl"] = "http://aws.invalid/1/x" }),
 			[]string{"address-of-queue"},
 		},
 		{
-			"messages are never dead-lettered", forget("CreateQueue", "Attributes"),
+			"messages are never dead-lettered", omit("CreateQueue", "Attributes"),
 			[]string{"moved-as-it-was", "policy-is-told", "moved-keeps-time", "settings-are-told"},
 		},
 		{
@@ -157,7 +157,7 @@ func queueMutants() []mutant {
 		},
 		{
 			"a dead letter gets a new SentTimestamp",
-			breaker{call: "ReceiveMessage", onResponse: newTimes()},
+			breaker{call: "ReceiveMessage", onResponse: changingTimestamps()},
 			[]string{"moved-keeps-time"},
 		},
 		{
@@ -170,7 +170,7 @@ func queueMutants() []mutant {
 				"redrive-is-new", "redrive-on-fifo",
 			},
 		},
-		{"messages arrive out of order", telling("ReceiveMessage", func(out object) {
+		{"messages arrive out of order", onSuccess("ReceiveMessage", func(out object) {
 			if ms, ok := out["Messages"].([]any); ok {
 				slices.Reverse(ms)
 			}
@@ -182,12 +182,12 @@ func queueMutants() []mutant {
 		}}, []string{"group-waits", "delayed-head"}},
 		{
 			"sequence numbers decrease",
-			breaker{call: "ReceiveMessage", onResponse: falling()},
+			breaker{call: "ReceiveMessage", onResponse: decreasingSequence()},
 			[]string{"fifo-attributes"},
 		},
 		{
 			"deduplication ids are ignored",
-			breaker{call: "SendMessage", onRequest: otherIDs()},
+			breaker{call: "SendMessage", onRequest: uniqueDedupIDs()},
 			[]string{"sent-once", "dedup-in-queue"},
 		},
 		{"DeduplicationScope is ignored", breaker{call: "CreateQueue", onRequest: func(in object) {
@@ -198,7 +198,7 @@ func queueMutants() []mutant {
 		}}, []string{"dedup-in-group"}},
 		{"content-based deduplication is ignored", breaker{call: "SendMessage", onRequest: func(in object) {
 			if _, ok := in["MessageDeduplicationId"]; !ok {
-				otherIDs()(in)
+				uniqueDedupIDs()(in)
 			}
 		}}, []string{"dedup-by-content"}},
 		{
@@ -207,14 +207,14 @@ func queueMutants() []mutant {
 			[]string{"moved-by-own-id"},
 		},
 		{
-			"receive attempt IDs are ignored", forget("ReceiveMessage", "ReceiveRequestAttemptId"),
+			"receive attempt IDs are ignored", omit("ReceiveMessage", "ReceiveRequestAttemptId"),
 			[]string{"attempt-repeated"},
 		},
 	}
 }
 
-// otherIDs gives each message a unique deduplication ID.
-func otherIDs() func(in object) {
+// uniqueDedupIDs gives each message a unique deduplication ID.
+func uniqueDedupIDs() func(in object) {
 	id := "x"
 	return func(in object) {
 		if in["MessageGroupId"] != nil {
@@ -224,8 +224,8 @@ func otherIDs() func(in object) {
 	}
 }
 
-// newTimes gives each received message a different SentTimestamp.
-func newTimes() func(int, object, http.Header) int {
+// changingTimestamps gives each received message a different SentTimestamp.
+func changingTimestamps() func(int, object, http.Header) int {
 	n := "1"
 	return func(status int, out object, _ http.Header) int {
 		for _, m := range list(out["Messages"]) {
@@ -236,8 +236,8 @@ func newTimes() func(int, object, http.Header) int {
 	}
 }
 
-// falling gives received messages decreasing sequence numbers.
-func falling() func(int, object, http.Header) int {
+// decreasingSequence gives received messages decreasing sequence numbers.
+func decreasingSequence() func(int, object, http.Header) int {
 	n := "99999999999999999999"
 	return func(status int, out object, _ http.Header) int {
 		for _, m := range list(out["Messages"]) {
@@ -248,7 +248,7 @@ func falling() func(int, object, http.Header) int {
 	}
 }
 
-func fromTheSecondOn(response func(int, object, http.Header) int) func(int, object, http.Header) int {
+func afterFirstCall(response func(int, object, http.Header) int) func(int, object, http.Header) int {
 	n := 0
 	return func(status int, out object, h http.Header) int {
 		if n++; n == 1 {

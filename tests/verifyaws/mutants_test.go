@@ -17,14 +17,14 @@ type mutant struct {
 }
 
 func mutants() []mutant {
-	return slices.Concat(tableMutants(), messageMutants(), queueMutants(), manyMutants())
+	return slices.Concat(tableMutants(), messageMutants(), queueMutants(), bulkMutants())
 }
 
 func tableMutants() []mutant {
 	return []mutant{
 		{
 			"conditions are ignored",
-			forget("PutItem", "ConditionExpression", "ExpressionAttributeValues", "ExpressionAttributeNames"),
+			omit("PutItem", "ConditionExpression", "ExpressionAttributeValues", "ExpressionAttributeNames"),
 			[]string{
 				"one-claim-wins", "failed-condition-writes-nothing", "failed-condition-returns-item",
 				"absent-brings-none",
@@ -46,16 +46,16 @@ func tableMutants() []mutant {
 			[]string{"absent-brings-none"},
 		},
 		{
-			"reads are stale", telling("GetItem", func(out object) { attributesOf(out)["n"] = object{"N": "0"} }),
+			"reads are stale", onSuccess("GetItem", func(out object) { attributesOf(out)["n"] = object{"N": "0"} }),
 			[]string{"consistent-read"},
 		},
-		{"reads return nonexistent items", telling("GetItem", func(out object) {
+		{"reads return nonexistent items", onSuccess("GetItem", func(out object) {
 			out["Item"] = object{"id": object{"S": "x"}, "more": object{"S": "x"}, "v": object{"S": "x"}}
 		}), []string{
 			"absent-reads-empty", "put-replaces", "exact-numbers", "exact-texts", "all-or-nothing",
 		}},
 		{
-			"reads find nothing", telling("GetItem", func(out object) { delete(out, "Item") }),
+			"reads find nothing", onSuccess("GetItem", func(out object) { delete(out, "Item") }),
 			[]string{"expired-is-there", "empty-values", "consistent-read"},
 		},
 		{
@@ -82,14 +82,14 @@ func tableMutants() []mutant {
 			rejectingWith("PutItem", func(out object, _ http.Header) { out["message"] = "too big" }),
 			[]string{"item-too-large"},
 		},
-		{"every write costs one unit", telling("PutItem", func(out object) {
+		{"every write costs one unit", onSuccess("PutItem", func(out object) {
 			if c, ok := out["ConsumedCapacity"].(object); ok {
 				c["CapacityUnits"] = 1.0
 			}
 		}), []string{"units-by-kilobyte", "nested-sizes"}},
 		{
 			"DescribeTable omits the billing mode",
-			telling("DescribeTable", func(out object) { delete(out["Table"].(object), "BillingModeSummary") }),
+			onSuccess("DescribeTable", func(out object) { delete(out["Table"].(object), "BillingModeSummary") }),
 			[]string{"table-as-created"},
 		},
 		{
@@ -97,18 +97,18 @@ func tableMutants() []mutant {
 			accepting("CreateTable", object{"TableDescription": object{}}),
 			[]string{"create-twice"},
 		},
-		{"a missing table has the wrong code", coded("PutItem", "ValidationException"), []string{"missing-table"}},
+		{"a missing table has the wrong code", withCode("PutItem", "ValidationException"), []string{"missing-table"}},
 		{
 			"TTL is always reported as disabled",
-			telling("DescribeTimeToLive", func(out object) {
+			onSuccess("DescribeTimeToLive", func(out object) {
 				out["TimeToLiveDescription"] = object{"TimeToLiveStatus": "DISABLED"}
 			}),
 			[]string{"ttl-is-told"},
 		},
-		{"an index contains extra items", telling("Query", func(out object) {
+		{"an index contains extra items", onSuccess("Query", func(out object) {
 			out["Items"] = append(out["Items"].([]any), object{"id": object{"S": "other"}})
 		}), []string{"sparse-index", "keys-only"}},
-		{"an index returns whole items", telling("Query", func(out object) {
+		{"an index returns whole items", onSuccess("Query", func(out object) {
 			for _, it := range list(out["Items"]) {
 				it["revision"] = object{"S": "r"}
 			}
@@ -129,12 +129,12 @@ func tableMutants() []mutant {
 			}
 		}), []string{"each-reason-is-told"}},
 		{
-			"tokens are ignored", forget("TransactWriteItems", "ClientRequestToken"),
+			"tokens are ignored", omit("TransactWriteItems", "ClientRequestToken"),
 			[]string{"token-once", "token-mismatch"},
 		},
 		{
 			"transactions do not report consumed capacity",
-			telling("TransactWriteItems", func(out object) { delete(out, "ConsumedCapacity") }),
+			onSuccess("TransactWriteItems", func(out object) { delete(out, "ConsumedCapacity") }),
 			[]string{"double-units"},
 		},
 		{"credentials are ignored", breaker{}, []string{"bad-credentials", "bad-credentials-for-sqs"}},
@@ -167,7 +167,7 @@ func invalidParameter(_ int, out object, h http.Header) int {
 }
 
 // Every check must fail on at least one faulty server. Otherwise, passing on AWS would prove nothing.
-func TestEveryCheckSeesAServerThatIsWrong(t *testing.T) {
+func TestEveryCheckDetectsAFaultyServer(t *testing.T) {
 	basetest.SkipUnlessLong(t)
 	t.Parallel()
 	byName := map[string]awsFact{}
@@ -187,7 +187,7 @@ func TestEveryCheckSeesAServerThatIsWrong(t *testing.T) {
 			delete(unseen, name)
 			t.Run(name+" "+m.what, func(t *testing.T) {
 				t.Parallel()
-				err := m.found(t, f)
+				err := m.runCheck(t, f)
 				if _, ok := errors.AsType[*factDisprovedError](err); !ok {
 					t.Errorf("the check for %s did not detect that %s: %v", f.id, m.what, err)
 				}
@@ -199,23 +199,23 @@ func TestEveryCheckSeesAServerThatIsWrong(t *testing.T) {
 	}
 }
 
-// manyMutants returns the mutants for calls that read, write or count multiple items or messages.
-func manyMutants() []mutant {
+// bulkMutants returns the mutants for calls that read, write or count multiple items or messages.
+func bulkMutants() []mutant {
 	noNextPage := func(out object) { delete(out, "LastEvaluatedKey") }
 	scans := []string{"scan-in-segments", "page-of-a-megabyte"}
 	return []mutant{
-		{"segments are ignored", forget("Scan", "Segment", "TotalSegments"), []string{"scan-in-segments"}},
-		{"a scan ignores its limit", forget("Scan", "Limit"), []string{"scan-in-segments"}},
-		{"a scan ends after one page", telling("Scan", noNextPage), scans},
-		{"a scan returns whole items", forget("Scan", "ProjectionExpression"), []string{"scan-in-segments"}},
-		{"a query ignores its limit", forget("Query", "Limit"), []string{"query-in-pages"}},
-		{"a query ends after one page", telling("Query", noNextPage), []string{"query-in-pages"}},
+		{"segments are ignored", omit("Scan", "Segment", "TotalSegments"), []string{"scan-in-segments"}},
+		{"a scan ignores its limit", omit("Scan", "Limit"), []string{"scan-in-segments"}},
+		{"a scan ends after one page", onSuccess("Scan", noNextPage), scans},
+		{"a scan returns whole items", omit("Scan", "ProjectionExpression"), []string{"scan-in-segments"}},
+		{"a query ignores its limit", omit("Query", "Limit"), []string{"query-in-pages"}},
+		{"a query ends after one page", onSuccess("Query", noNextPage), []string{"query-in-pages"}},
 		{
-			"deletes target the wrong item", setting("DeleteItem", "Key", object{"id": object{"S": "other"}}),
+			"deletes target the wrong item", setField("DeleteItem", "Key", object{"id": object{"S": "other"}}),
 			[]string{"index-follows", "delete-on-condition"},
 		},
 		{
-			"deletes ignore conditions", forget("DeleteItem", "ConditionExpression", "ExpressionAttributeValues"),
+			"deletes ignore conditions", omit("DeleteItem", "ConditionExpression", "ExpressionAttributeValues"),
 			[]string{"delete-on-condition"},
 		},
 		{"a batch drops a write", breaker{call: "BatchWriteItem", onRequest: func(in object) {
@@ -227,13 +227,13 @@ func manyMutants() []mutant {
 		{"a batch accepts any number of writes", accepting("BatchWriteItem", nil), []string{"batch-of-25"}},
 		{
 			"a batch does not confirm a message",
-			telling("SendMessageBatch", func(out object) { out["Successful"] = list(out["Successful"])[1:] }),
+			onSuccess("SendMessageBatch", func(out object) { out["Successful"] = list(out["Successful"])[1:] }),
 			[]string{"sends-ten"},
 		},
 		{"a batch loses attributes", breaker{call: "SendMessageBatch", onRequest: func(in object) {
 			delete(list(in["Entries"])[0], "MessageAttributes")
 		}}, []string{"sends-ten"}},
 		{"oversized batches are accepted", accepting("SendMessageBatch", nil), []string{"batch-too-long"}},
-		{"delayed messages count as visible", forget("SendMessage", "DelaySeconds"), []string{"messages-are-counted"}},
+		{"delayed messages count as visible", omit("SendMessage", "DelaySeconds"), []string{"messages-are-counted"}},
 	}
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // isHandleExpired duplicates the SQS adapter's error classification, so the two must stay in sync.
-func TestSameRuleAsTheAdapter(t *testing.T) {
+func TestIsHandleExpiredMatchesAdapter(t *testing.T) {
 	t.Parallel()
 	for code, texts := range map[string][]string{
 		"ReceiptHandleIsInvalid": {"The input receipt handle is invalid."},

@@ -22,17 +22,17 @@ import (
 
 const payment = `{"cents":100}`
 
-// A script is a fake server that returns its responses in order and then keeps repeating the last one. Each response is
+// A scriptedServer is a fake server that returns its responses in order and then keeps repeating the last one. Each response is
 // "reset", "hang", or a status code followed by any of "|Header: value", "|{body}" and "|cut" (a truncated body).
-type script struct {
+type scriptedServer struct {
 	t         *testing.T
 	responses []string
 	times     []time.Time // when each attempt was made
 	open      int         // number of response bodies not yet closed
 }
 
-func newScript(t *testing.T, responses string) *script {
-	s := &script{t: t, responses: strings.Split(responses, " > ")}
+func newScript(t *testing.T, responses string) *scriptedServer {
+	s := &scriptedServer{t: t, responses: strings.Split(responses, " > ")}
 	t.Cleanup(func() {
 		if s.open != 0 {
 			t.Errorf("got %d open bodies, want 0", s.open)
@@ -41,7 +41,7 @@ func newScript(t *testing.T, responses string) *script {
 	return s
 }
 
-func (s *script) RoundTrip(r *http.Request) (*http.Response, error) {
+func (s *scriptedServer) RoundTrip(r *http.Request) (*http.Response, error) {
 	if body, _ := io.ReadAll(r.Body); string(body) != payment || r.Header.Get("Idempotency-Key") != "k" {
 		s.t.Errorf("got %q with %v, want the same body and key in each attempt", body, r.Header)
 	}
@@ -77,12 +77,12 @@ func (s *script) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-func (s *script) Close() error {
+func (s *scriptedServer) Close() error {
 	s.open--
 	return nil
 }
 
-func (s *script) post(ctx context.Context, transport retryhttp.Transport) outcome {
+func (s *scriptedServer) post(ctx context.Context, transport retryhttp.Transport) outcome {
 	transport.Base = s
 	return post(ctx, &transport, "http://shop.test", "Idempotency-Key")
 }
@@ -218,7 +218,7 @@ func TestRetryAfter(t *testing.T) {
 }
 
 // The probability that 500 uniformly distributed delays all miss one quarter of their range is below 1e-60.
-func TestFullJitterGrowsOnTopOfRetryAfter(t *testing.T) {
+func TestJitteredBackoffIsAddedToRetryAfter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var quarters [5][4]bool
@@ -241,7 +241,7 @@ func TestFullJitterGrowsOnTopOfRetryAfter(t *testing.T) {
 	})
 }
 
-func TestNoWaitBeyondTheDeadline(t *testing.T) {
+func TestRetryIsSkippedIfDelayExceedsDeadline(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -269,7 +269,7 @@ func TestCancellationKeepsTheLastResponse(t *testing.T) {
 	})
 }
 
-func TestWrongSettingsSendNothing(t *testing.T) {
+func TestInvalidSettingsFailBeforeSending(t *testing.T) {
 	t.Parallel()
 	s := newScript(t, "201")
 	got := s.post(t.Context(), retryhttp.Transport{MaxAttempts: -1})
@@ -278,14 +278,14 @@ func TestWrongSettingsSendNothing(t *testing.T) {
 	}
 }
 
-// patient returns a transport whose attempt timeout is long enough that a slow machine cannot cause extra retries.
-func patient(base http.RoundTripper) *retryhttp.Transport {
+// newTransport returns a transport whose attempt timeout is long enough that a slow machine cannot cause extra retries.
+func newTransport(base http.RoundTripper) *retryhttp.Transport {
 	return &retryhttp.Transport{Base: base, MaxAttempts: 3, AttemptTimeout: time.Hour, Backoff: time.Millisecond}
 }
 
 // The first attempt deliberately reuses a connection, because net/http may retry a request on its own when a reused
 // connection fails.
-func TestOnlyRequestsWithAKeyAreRepeated(t *testing.T) {
+func TestOnlyRequestsWithAKeyAreRetried(t *testing.T) {
 	t.Parallel()
 	for header, want := range map[string]int32{"Request-Id": 1, "Idempotency-Key": 3, "X-Idempotency-Key": 3} {
 		var posts atomic.Int32
@@ -295,7 +295,7 @@ func TestOnlyRequestsWithAKeyAreRepeated(t *testing.T) {
 				panic(http.ErrAbortHandler)
 			}
 		}))
-		transport := patient(server.Client().Transport)
+		transport := newTransport(server.Client().Transport)
 		post(t.Context(), transport, server.URL, header)
 		got := post(t.Context(), transport, server.URL+"/drop", header)
 		server.Close()
@@ -306,7 +306,7 @@ func TestOnlyRequestsWithAKeyAreRepeated(t *testing.T) {
 }
 
 // When a reused connection fails, net/http silently retries a request that has no body.
-func TestHiddenRepeatLeavesADoubt(t *testing.T) {
+func TestTransparentRetryByNetHTTPLeavesOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	var posts atomic.Int32
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -316,7 +316,7 @@ func TestHiddenRepeatLeavesADoubt(t *testing.T) {
 		w.WriteHeader(http.StatusLocked)
 	}))
 	defer server.Close()
-	transport := patient(server.Client().Transport)
+	transport := newTransport(server.Client().Transport)
 	if got := post(t.Context(), transport, server.URL, "Idempotency-Key"); got.status != http.StatusLocked {
 		t.Fatalf("got %+v, want 423", got)
 	}
@@ -331,12 +331,12 @@ func TestHiddenRepeatLeavesADoubt(t *testing.T) {
 	}
 }
 
-func TestLongResponseArrivesWhole(t *testing.T) {
+func TestLongResponseIsNotTruncated(t *testing.T) {
 	t.Parallel()
 	want := strings.Repeat("receipt", 1<<19)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, want) }))
 	defer server.Close()
-	if got := post(t.Context(), patient(server.Client().Transport), server.URL, "Idempotency-Key"); got.body != want {
+	if got := post(t.Context(), newTransport(server.Client().Transport), server.URL, "Idempotency-Key"); got.body != want {
 		t.Errorf("got %d bytes and %v, want %d bytes", len(got.body), got.err, len(want))
 	}
 }
@@ -352,7 +352,7 @@ func TestUntrustedCertificateIsNotRetried(t *testing.T) {
 		attempts++
 		return nil, nil
 	}}
-	got := post(t.Context(), patient(base), server.URL, "Idempotency-Key")
+	got := post(t.Context(), newTransport(base), server.URL, "Idempotency-Key")
 	if got.err == nil || attempts != 1 {
 		t.Errorf("got %+v after %d attempts, want an error after 1", got, attempts)
 	}

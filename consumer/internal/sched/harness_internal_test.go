@@ -33,9 +33,9 @@ func (h *harness) configure(cfg Config) {
 	h.now = h.began
 }
 
-// act checks the invariants and carries out evictions. Like the worker's applyScheduleLocked, it is called after every
+// afterEvent checks the invariants and carries out evictions. Like the worker's applyScheduleLocked, it is called after every
 // event.
-func (h *harness) act() {
+func (h *harness) afterEvent() {
 	h.t.Helper()
 	h.s.CanStart(h.now)
 	if err := h.s.CheckInvariants(h.now); err != nil {
@@ -62,11 +62,11 @@ func (h *harness) add(e *Entry, laneName string) {
 	} else {
 		h.s.WaitBehindHead(e, head, h.now)
 	}
-	h.act()
+	h.afterEvent()
 }
 
 func (h *harness) start() *Entry {
-	defer h.act()
+	defer h.afterEvent()
 	return h.s.StartNext(h.now)
 }
 
@@ -82,7 +82,7 @@ func (h *harness) finish(e *Entry, r RunResult) {
 		h.t.Fatalf("%v cannot finish, because it is %v", e.UserData, e.state)
 	}
 	h.s.Finish(e, r, h.now)
-	h.act()
+	h.afterEvent()
 	if !r.RetryLocally {
 		h.drop(e)
 	}
@@ -90,7 +90,7 @@ func (h *harness) finish(e *Entry, r RunResult) {
 
 func (h *harness) hang(e *Entry) {
 	h.s.MarkHung(e)
-	h.act()
+	h.afterEvent()
 }
 
 func (h *harness) drop(e *Entry) {
@@ -101,7 +101,7 @@ func (h *harness) drop(e *Entry) {
 			h.s.MakeLaneHead(rest[0], h.now)
 		}
 	}
-	h.act()
+	h.afterEvent()
 }
 
 // wakesBy reports whether a wake-up is scheduled at or before end.
@@ -116,7 +116,7 @@ func (h *harness) advance() {
 	}
 	h.now = laterTime(h.now, h.s.NextWakeTime())
 	h.s.ProcessDueTimers(h.now, inHandlers)
-	h.act()
+	h.afterEvent()
 }
 
 func (h *harness) waitUntil(end time.Time) {

@@ -9,7 +9,7 @@ import (
 
 // If the scheduler compared only a subset of the scopes, it would balance the number of starts rather than the number
 // of occupied slots, and the slow tenants would end up with all the slots.
-func TestQuickTenantKeepsItsSlotAmongManySlowOnes(t *testing.T) {
+func TestFastTenantKeepsItsSlotAmongManySlowTenants(t *testing.T) {
 	t.Parallel()
 	const slow, quickTasks = 40, 50
 	s, now := New(Config{Slots: slow + 1, MultiTenant: true}), time.Unix(0, 0)
@@ -32,7 +32,7 @@ func TestQuickTenantKeepsItsSlotAmongManySlowOnes(t *testing.T) {
 	}
 }
 
-func TestStartPicksTheBestOfAllLines(t *testing.T) {
+func TestStartNextPicksHighestPriorityQueue(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(1, 0))
 	s, now := New(Config{Slots: 150, SlotsByOperation: map[string]int{"0": 20}}), time.Unix(0, 0)
@@ -60,7 +60,7 @@ func TestStartPicksTheBestOfAllLines(t *testing.T) {
 
 // The finished entry is on its last allowed receive, so if it stayed in the lane, it would prevent the other entries
 // from being evicted.
-func TestEntryThatLeftItsLaneIsNotParkedAndHoldsNobody(t *testing.T) {
+func TestEntryThatLeftLaneIsNotParkedAndDoesNotBlockEviction(t *testing.T) {
 	t.Parallel()
 	s, now := New(Config{Slots: 1, SharedQueue: true, MaxReceives: 100}), time.Unix(0, 0)
 	done, next := &Entry{ReceiveCount: 100}, &Entry{ReceiveCount: 1}

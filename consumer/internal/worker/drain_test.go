@@ -51,8 +51,8 @@ func TestDrainLetsHandlersFinish(t *testing.T) {
 	})
 }
 
-// longestStop is the maximum shutdown time that Consumer.Run guarantees with the default DrainTimeout.
-const longestStop = 28 * time.Second
+// maxShutdown is the maximum shutdown time that Consumer.Run guarantees with the default DrainTimeout.
+const maxShutdown = 28 * time.Second
 
 // Shutdown finishes on time even if the store hangs throughout.
 func TestDrainIsBoundedWhileTheStoreHangs(t *testing.T) {
@@ -66,7 +66,7 @@ func TestDrainIsBoundedWhileTheStoreHangs(t *testing.T) {
 		}
 		w := h.StartWorker()
 		elapse(30 * time.Second)
-		if took := w.Stop(); took > longestStop {
+		if took := w.Stop(); took > maxShutdown {
 			t.Errorf("shutdown took %v, want at most 28s", took)
 		}
 	})
@@ -88,7 +88,7 @@ func TestDrainIsBoundedWhileTheProbeHangs(t *testing.T) {
 		w := h.StartWorker()
 		elapse(time.Minute)
 		time.AfterFunc(time.Hour, func() { close(woken) })
-		if took := w.Stop(); took > longestStop {
+		if took := w.Stop(); took > maxShutdown {
 			t.Errorf("shutdown took %v, want at most 28s", took)
 		}
 		<-woken
@@ -96,7 +96,7 @@ func TestDrainIsBoundedWhileTheProbeHangs(t *testing.T) {
 }
 
 // If a poll returns after shutdown has begun, its messages are requeued immediately.
-func TestLateResponseIsRequeued(t *testing.T) {
+func TestMessagesReceivedDuringShutdownAreRequeued(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.Visibility = 10 * time.Minute
 		h.Queue.Faults.LateMessages = func() []*queue.Message {
@@ -123,7 +123,7 @@ func TestLateResponseIsRequeued(t *testing.T) {
 }
 
 // No handler starts once shutdown has begun, even if a slot frees up for a waiting message at that very moment.
-func TestNothingStartsAfterTheStop(t *testing.T) {
+func TestNoHandlerStartsAfterShutdownBegins(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 20
 		var stopped atomic.Bool
@@ -145,7 +145,7 @@ func TestNothingStartsAfterTheStop(t *testing.T) {
 }
 
 // A claim that is in flight when shutdown begins is released as soon as it returns.
-func TestClaimUnderWayAtTheStopIsGivenBack(t *testing.T) {
+func TestInFlightClaimIsReleasedOnShutdown(t *testing.T) {
 	for mode, recovery := range dedupetest.RecoveryByMode {
 		t.Run(mode, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
@@ -168,7 +168,7 @@ func TestClaimUnderWayAtTheStopIsGivenBack(t *testing.T) {
 	}
 }
 
-func TestGroupIsRequeuedInOrderAtTheStop(t *testing.T) {
+func TestGroupIsRequeuedInOrderOnShutdown(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Handle = workertest.SlowHandler(3 * time.Second)
 		h.Queue.Send(grouped("g", "a", "b", "c")...)
@@ -178,7 +178,7 @@ func TestGroupIsRequeuedInOrderAtTheStop(t *testing.T) {
 		if got := h.IDsInRunOrder(); !slices.Equal(got, []string{"a"}) {
 			t.Errorf("ran %q, want only the head", got)
 		}
-		if got := of(h.Queue.Journal.All(), "nack"); !slices.Equal(got, []string{"nack m-b", "nack m-c"}) {
+		if got := withPrefix(h.Queue.Journal.All(), "nack"); !slices.Equal(got, []string{"nack m-b", "nack m-c"}) {
 			t.Errorf("requeued %q, want the rest in order", got)
 		}
 		h.RunWorkerFor(time.Minute)
@@ -186,7 +186,7 @@ func TestGroupIsRequeuedInOrderAtTheStop(t *testing.T) {
 	})
 }
 
-func TestRunReportsThatClosingFailedAndRunsOnce(t *testing.T) {
+func TestRunReturnsCloseErrorAndCannotBeCalledTwice(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.Faults.Close = func() error { return errBroken }
 		c := h.NewConsumer()
@@ -205,7 +205,7 @@ func TestRunReportsThatClosingFailedAndRunsOnce(t *testing.T) {
 }
 
 // If a canceled handler returns before shutdown abandons it, its outcome is still written.
-func TestOutcomeOfAHandlerThatReturnsLateInAStop(t *testing.T) {
+func TestOutcomeIsWrittenIfHandlerReturnsLateInShutdown(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			<-ctx.Done()
@@ -223,7 +223,7 @@ func TestOutcomeOfAHandlerThatReturnsLateInAStop(t *testing.T) {
 }
 
 // The reconciler must finish draining when its worker does, or Run would return with a lookup still in flight.
-func TestReconcilerDrainsNoLongerThanItsWorker(t *testing.T) {
+func TestLookupIsCanceledBeforeRunReturns(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.DrainTimeout = 2 * time.Second
@@ -243,23 +243,23 @@ func TestReconcilerDrainsNoLongerThanItsWorker(t *testing.T) {
 	})
 }
 
-// stuck is a source whose Settle and Close methods hang.
-type stuck struct{ *fakeQueue }
+// hangingSource is a source whose Settle and Close methods hang.
+type hangingSource struct{ *fakeQueue }
 
-func (stuck) Settle(ctx context.Context, _ *queue.Message, _ queue.Settlement) (bool, error) {
+func (hangingSource) Settle(ctx context.Context, _ *queue.Message, _ queue.Settlement) (bool, error) {
 	return false, wait(ctx, time.Hour)
 }
 
-func (stuck) Close(ctx context.Context) error {
+func (hangingSource) Close(ctx context.Context) error {
 	<-ctx.Done()
 	return nil
 }
 
-func TestStopEndsInTimeAlthoughTheHandlerAndTheSourceHang(t *testing.T) {
+func TestShutdownFinishesOnTimeWhenHandlerAndSourceHang(t *testing.T) {
 	t.Parallel()
-	for drain, want := range map[time.Duration]time.Duration{0: longestStop, time.Minute: 73 * time.Second} {
+	for drain, want := range map[time.Duration]time.Duration{0: maxShutdown, time.Minute: 73 * time.Second} {
 		inBubble(t, func(t *testing.T, h *harness) {
-			h.Config.DrainTimeout, h.Source, h.Handle = drain, stuck{h.Queue},
+			h.Config.DrainTimeout, h.Source, h.Handle = drain, hangingSource{h.Queue},
 				workertest.HandlerHangingFor(10*time.Minute)
 			h.Queue.Send(message("k", `{}`))
 			w := h.StartWorker()
@@ -274,7 +274,7 @@ func TestStopEndsInTimeAlthoughTheHandlerAndTheSourceHang(t *testing.T) {
 
 // The process may keep running after Run returns, for example to do other work, so an abandoned handler must keep its
 // claim.
-func TestStopNeverFreesTheRecordOfAHandlerThatStillRuns(t *testing.T) {
+func TestShutdownDoesNotReleaseClaimOfRunningHandler(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(_ *testing.T, h *harness) {
 		h.Handle = workertest.HandlerHangingFor(10 * time.Minute)
@@ -293,7 +293,7 @@ func TestStopNeverFreesTheRecordOfAHandlerThatStillRuns(t *testing.T) {
 
 // Shutdown interrupts the handler under each recovery mode. The next worker completes the operation, except under
 // AtMostOnce.
-func TestStopInEachMode(t *testing.T) {
+func TestHandlerInterruptedByShutdownFollowsRecoveryMode(t *testing.T) {
 	lookup := reconcile.Lookup(10*time.Second, reconcile.Step("pay", workertest.FixedLookup(true, nil)))
 	for name, c := range map[string]struct {
 		recovery dedupe.Recovery
@@ -357,7 +357,7 @@ func TestStopInEachMode(t *testing.T) {
 }
 
 // A stopping worker logs what it is waiting for.
-func TestDrainTellsItsProgress(t *testing.T) {
+func TestDrainLogsProgress(t *testing.T) {
 	onExclusiveQueue(t, func(t *testing.T, h *harness) {
 		var log basetest.SyncBuffer
 		h.Config.Logger, h.Config.Workers, h.Config.DrainTimeout = slog.New(slog.NewTextHandler(&log, nil)), 3,
@@ -396,7 +396,7 @@ func TestDrainTellsItsProgress(t *testing.T) {
 	})
 }
 
-func TestDrainTellsWhatIsLeftBehind(t *testing.T) {
+func TestDrainLogsAbandonedHandlers(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var log basetest.SyncBuffer
 		h.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
@@ -424,18 +424,20 @@ func TestDrainTellsWhatIsLeftBehind(t *testing.T) {
 	})
 }
 
-// named is a source that reports a name in its capabilities.
-type named struct{ queue.Source }
+// namedSource is a source that reports a name in its capabilities.
+type namedSource struct{ queue.Source }
 
-func (named) Describe() queue.Capabilities { return queue.Capabilities{Name: "the queue refunds"} }
+func (namedSource) Describe() queue.Capabilities {
+	return queue.Capabilities{Name: "the queue refunds"}
+}
 
 // Even on an empty queue, a worker logs that it has started and whether it uses lookups to resolve unknown outcomes.
-func TestAWorkerSaysThatItReceives(t *testing.T) {
+func TestWorkerLogsWhenItStartsReceiving(t *testing.T) {
 	t.Parallel()
 	for _, by := range []string{"lookups=false", "lookups=true"} {
 		inBubble(t, func(t *testing.T, h *harness) {
 			var log basetest.SyncBuffer
-			h.Source, h.Config.Logger = named{h.Queue}, slog.New(slog.NewTextHandler(&log, nil))
+			h.Source, h.Config.Logger = namedSource{h.Queue}, slog.New(slog.NewTextHandler(&log, nil))
 			if by == "lookups=true" {
 				h.UseLookup(workertest.FixedLookup(false, nil))
 			}

@@ -14,12 +14,12 @@ func TestFailingWidelyNeedsSeveralKeysAndTenants(t *testing.T) {
 		keys, tenants int
 		want          bool
 	}{
-		"three keys":          {(*harness).loseProvider, 3, 0, true},
-		"two keys":            {(*harness).loseProvider, 2, 0, false},
-		"two tenants":         {(*harness).loseProvider, 3, 2, true},
-		"one tenant":          {(*harness).loseProvider, 9, 1, false},
-		"one tenant's writes": {(*harness).loseWrites, 9, 1, false},
-		"no store":            {(*harness).loseStore, 1, 1, true},
+		"three keys":          {(*harness).failProvider, 3, 0, true},
+		"two keys":            {(*harness).failProvider, 2, 0, false},
+		"two tenants":         {(*harness).failProvider, 3, 2, true},
+		"one tenant":          {(*harness).failProvider, 9, 1, false},
+		"one tenant's writes": {(*harness).failWrites, 9, 1, false},
+		"no store":            {(*harness).failStore, 1, 1, true},
 	} {
 		inBubble(t, func(t *testing.T, h *harness) {
 			c.fault(h)
@@ -38,7 +38,7 @@ func TestFailingWidelyNeedsSeveralKeysAndTenants(t *testing.T) {
 	}
 }
 
-func TestFailingWidelyEndsWithASuccessOrAfterFiveMinutes(t *testing.T) {
+func TestFailingWidelyClearsOnSuccessOrAfterFiveMinutes(t *testing.T) {
 	for successes, after := range []time.Duration{5 * time.Minute, time.Second} {
 		inBubble(t, func(t *testing.T, h *harness) {
 			h.respondWith("bad", 0, dedupe.Permanent(errPlain))

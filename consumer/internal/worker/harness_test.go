@@ -15,15 +15,15 @@ type (
 )
 
 var (
-	elapse    = workertest.AdvanceFakeTime
-	errBroken = workertest.ErrInjected
-	errPlain  = workertest.ErrUnclassified
-	grouped   = workertest.MessagesInGroup
-	inGroup   = workertest.WithMessageGroup
-	keyOf     = workertest.KeyOf
-	message   = workertest.NewMessage
-	of        = workertest.FilterByPrefix
-	wait      = workertest.SleepContext
+	elapse     = workertest.AdvanceFakeTime
+	errBroken  = workertest.ErrInjected
+	errPlain   = workertest.ErrUnclassified
+	grouped    = workertest.MessagesInGroup
+	inGroup    = workertest.WithMessageGroup
+	keyOf      = workertest.KeyOf
+	message    = workertest.NewMessage
+	withPrefix = workertest.FilterByPrefix
+	wait       = workertest.SleepContext
 )
 
 type harness struct{ *workertest.Harness }

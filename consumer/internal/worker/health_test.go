@@ -20,7 +20,7 @@ import (
 )
 
 // Long idle periods, long-running handlers and messages waiting for those handlers do not count as a stall.
-func TestNoStall(t *testing.T) {
+func TestIdleBusyOrFailingWorkerIsNotStalled(t *testing.T) {
 	long := func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 		return "done", wait(ctx, 3*time.Hour)
 	}
@@ -46,7 +46,7 @@ func TestNoStall(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r *harness) {
-				r.Source, r.Config.Workers = &polled{fakeQueue: r.Queue, responses: 20 * time.Second}, 4
+				r.Source, r.Config.Workers = &polledQueue{fakeQueue: r.Queue, interval: 20 * time.Second}, 4
 				if c.set != nil {
 					c.set(r)
 				}
@@ -69,7 +69,7 @@ func TestNoStall(t *testing.T) {
 
 // A brief delay after an hour-long handler is not a stall, because the time that the handler spent running normally
 // does not count toward the stall threshold.
-func TestTheEndOfALongHandlerIsNoStall(t *testing.T) {
+func TestBriefDelayAfterLongHandlerIsNotAStall(t *testing.T) {
 	const aMoment = 4 * time.Second
 	for name, set := range map[string]func(r *harness){
 		"the handler is slow to return after its timeout": func(r *harness) {
@@ -110,7 +110,7 @@ func TestTheEndOfALongHandlerIsNoStall(t *testing.T) {
 
 // If every slot's handler ignores cancellation after its message is lost, the worker cannot make progress. It must
 // report a stall so that the process is restarted.
-func TestHungHandlersAreAStall(t *testing.T) {
+func TestHungHandlersAreReportedAsStall(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		r.Config.Workers = 3
 		var lost atomic.Bool
@@ -155,7 +155,7 @@ func TestHungHandlersAreAStall(t *testing.T) {
 }
 
 // A call to the source that ignores its context and hangs is reported as a stall.
-func TestHangingAckIsAStall(t *testing.T) {
+func TestHangingAckIsReportedAsStall(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		release := make(chan struct{})
 		r.Queue.Faults.Ack = func(m *queue.Message) error {
@@ -181,9 +181,9 @@ func TestHangingAckIsAStall(t *testing.T) {
 
 // A source that gets no response from the broker but returns no error is reported as a stall. Otherwise messages would
 // pile up unnoticed.
-func TestSilentSourceIsAStall(t *testing.T) {
+func TestUnresponsiveSourceIsReportedAsStall(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
-		src := &polled{fakeQueue: r.Queue, responses: 20 * time.Second, silent: time.Now().Add(time.Hour)}
+		src := &polledQueue{fakeQueue: r.Queue, interval: 20 * time.Second, stopsAt: time.Now().Add(time.Hour)}
 		r.Source = src
 		w := r.StartWorker()
 		elapse(time.Hour + 4*time.Minute)
@@ -212,30 +212,30 @@ func TestSilentSourceIsAStall(t *testing.T) {
 	})
 }
 
-// curious is a context that invokes a callback on every call to Err.
-type curious struct {
+// hookedContext is a context that invokes a callback on every call to Err.
+type hookedContext struct {
 	context.Context //nolint:containedctx // This type is itself a context.
 
-	look func()
+	onErr func()
 }
 
-func (c curious) Err() error {
-	c.look()
+func (c hookedContext) Err() error {
+	c.onErr()
 	return c.Context.Err()
 }
 
-// idle is a processor for a worker that receives no messages. It lets a test run a worker without a Consumer, which
+// noopProcessor is a processor for a worker that receives no messages. It lets a test run a worker without a Consumer, which
 // would wrap the test's context in its own.
-type idle struct{ worker.Processor }
+type noopProcessor struct{ worker.Processor }
 
-func (idle) Check(context.Context) error { return nil }
+func (noopProcessor) Check(context.Context) error { return nil }
 
-func (idle) OnWorkerStart(context.Context) {}
+func (noopProcessor) OnWorkerStart(context.Context) {}
 
 // A worker is live as soon as it starts. Not having called the source yet must not be mistaken for a five-minute stall.
-func TestLiveFromTheStart(t *testing.T) {
+func TestWorkerIsLiveDuringStartup(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
-		c, err := worker.New(&polled{fakeQueue: r.Queue}, idle{}, worker.Config{})
+		c, err := worker.New(&polledQueue{fakeQueue: r.Queue}, noopProcessor{}, worker.Config{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -243,7 +243,7 @@ func TestLiveFromTheStart(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() {
-			ended <- c.Run(curious{ctx, func() {
+			ended <- c.Run(hookedContext{ctx, func() {
 				look := looks.Add(1)
 				if h := c.Health(); h.Stalled != nil {
 					t.Errorf("health check %d: stalled: %v", look, h.Stalled)
@@ -258,20 +258,20 @@ func TestLiveFromTheStart(t *testing.T) {
 	})
 }
 
-// fussy is a slog.Handler that panics when a warning is logged.
-type fussy struct{ slog.Handler }
+// panicLogHandler is a slog.Handler that panics when a warning is logged.
+type panicLogHandler struct{ slog.Handler }
 
-func (fussy) Enabled(_ context.Context, l slog.Level) bool { return l == slog.LevelWarn }
+func (panicLogHandler) Enabled(_ context.Context, l slog.Level) bool { return l == slog.LevelWarn }
 
-func (fussy) Handle(context.Context, slog.Record) error { panic("no disk") }
+func (panicLogHandler) Handle(context.Context, slog.Record) error { panic("no disk") }
 
-func (f fussy) WithAttrs([]slog.Attr) slog.Handler { return f }
+func (f panicLogHandler) WithAttrs([]slog.Attr) slog.Handler { return f }
 
 // If the logger panics after a handler returns, the handler must not be counted as running forever.
-func TestPanickingLoggerLeavesNoHandler(t *testing.T) {
+func TestLoggerPanicDoesNotLeaveHandlerCountedAsRunning(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		r.Config.Recovery = dedupetest.RecoveryWithoutLookups() // This logs a warning if a handler runs no step.
-		r.Config.Logger = slog.New(fussy{slog.DiscardHandler})
+		r.Config.Logger = slog.New(panicLogHandler{slog.DiscardHandler})
 		r.Queue.Send(message("k", `{"amount":1}`))
 		w := r.StartWorker()
 		elapse(10 * time.Minute)
@@ -285,7 +285,7 @@ func TestPanickingLoggerLeavesNoHandler(t *testing.T) {
 
 // A store that never responds counts as down once a claim times out, after one lease. A restart before then would not
 // help.
-func TestLiveWhileTheStoreIsSilent(t *testing.T) {
+func TestWorkerStaysLiveWhileStoreIsUnresponsive(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		r.Config.Dedupe.Lease, r.Store.Latency = 20*time.Minute, 24*time.Hour
 		r.SendMany("k", 5)

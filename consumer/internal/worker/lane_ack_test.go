@@ -55,7 +55,7 @@ func failsOnce(id string) workertest.Handler {
 	}
 }
 
-func TestSlowAcksHoldUpAStopButNoMessage(t *testing.T) {
+func TestSlowAcksDelayShutdownButNotOtherMessages(t *testing.T) {
 	withLingeringGroup(t, func(t *testing.T, h *harness) {
 		h.Queue.Faults.Ack = func(*queue.Message) error { return wait(t.Context(), 5*time.Second) }
 		w := h.StartWorker()
@@ -68,7 +68,7 @@ func TestSlowAcksHoldUpAStopButNoMessage(t *testing.T) {
 	})
 }
 
-func TestAckThatFailsAfterALaterNackKeepsTheOrder(t *testing.T) {
+func TestOrderIsPreservedWhenAckFailsAfterLaterNack(t *testing.T) {
 	withLingeringGroup(t, func(t *testing.T, h *harness) {
 		h.Handle = failsOnce("b")
 		h.Queue.Faults.Ack = func(m *queue.Message) error {
@@ -97,7 +97,7 @@ func TestAcksStopLingeringWhenTheirLaneIsEmpty(t *testing.T) {
 	}
 }
 
-func TestStopSendsTheLingeringAcksOfAGroup(t *testing.T) {
+func TestShutdownFlushesLingeringAcks(t *testing.T) {
 	withLingeringGroup(t, func(t *testing.T, h *harness) {
 		h.Handle = workertest.SlowHandler(400 * time.Millisecond)
 		w := h.StartWorker()

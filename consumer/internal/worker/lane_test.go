@@ -20,7 +20,7 @@ import (
 
 // When a message fails, the later messages in its group are requeued and run after its retry. Other groups are not
 // affected.
-func TestGroupKeepsItsOrderOverAFailure(t *testing.T) {
+func TestGroupOrderIsPreservedAfterFailure(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 4
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -32,16 +32,16 @@ func TestGroupKeepsItsOrderOverAFailure(t *testing.T) {
 		h.Queue.Send(append(grouped("g1", "g1a", "g1b", "g1c"), grouped("g2", "g2d", "g2e")...)...)
 		w := h.StartWorker()
 		elapse(100 * time.Millisecond)
-		if got := of(h.IDsInRunOrder(), "g2"); !slices.Equal(got, []string{"g2d", "g2e"}) {
+		if got := withPrefix(h.IDsInRunOrder(), "g2"); !slices.Equal(got, []string{"g2d", "g2e"}) {
 			t.Errorf("the other group initially ran %q, want all of it in order", got)
 		}
 		elapse(time.Minute)
 		w.Stop()
-		if got := of(h.IDsInRunOrder(), "g1"); !slices.Equal(got, []string{"g1a", "g1a", "g1b", "g1c"}) {
+		if got := withPrefix(h.IDsInRunOrder(), "g1"); !slices.Equal(got, []string{"g1a", "g1a", "g1b", "g1c"}) {
 			t.Errorf("the group ran %q, want the head retried first, then the rest in order", got)
 		}
 		h.WantQueueEmpty()
-		got := of(h.Queue.Journal.All(), "nack")
+		got := withPrefix(h.Queue.Journal.All(), "nack")
 		if !slices.Equal(got, []string{"nack m-g1a", "nack m-g1b", "nack m-g1c"}) {
 			t.Errorf("requeued %q, want all in order, head first", got)
 		}
@@ -54,9 +54,9 @@ func TestGroupKeepsItsOrderOverAFailure(t *testing.T) {
 
 // The head of a group must not be overtaken if it fails before the worker has reached its successor in the same batch.
 // The test forces this timing with a batch of thousands of messages.
-func TestNothingOvertakesAHeadThatFailsAtOnce(t *testing.T) {
+func TestGroupOrderIsPreservedWhenHeadFailsImmediately(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		h.Source = &careless{fakeQueue: h.Queue, more: 10_000}
+		h.Source = &misbehavingSource{fakeQueue: h.Queue, more: 10_000}
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if op.Key().ID == "a" && op.Attempt() == 1 {
 				return "", errPlain
@@ -76,7 +76,7 @@ func TestNothingOvertakesAHeadThatFailsAtOnce(t *testing.T) {
 }
 
 // A message's wait is measured from when the current head of its lane started, not from when the lane was created.
-func TestWaitingBehindANewHeadStartsAnew(t *testing.T) {
+func TestLaneWaitResetsWhenNewHeadStarts(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Handle = workertest.HandlerHangingFor(4 * time.Second)
 		h.Queue.NoGroupBlocking = true
@@ -94,7 +94,7 @@ func TestWaitingBehindANewHeadStartsAnew(t *testing.T) {
 }
 
 // A message that keeps failing blocks only its own group, and only until its attempts are exhausted.
-func TestPoisonStopsItsGroupForABoundedTime(t *testing.T) {
+func TestPoisonMessageBlocksGroupUntilAttemptsAreExhausted(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Dedupe.MaxAttempts = 3
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -106,13 +106,13 @@ func TestPoisonStopsItsGroupForABoundedTime(t *testing.T) {
 		h.Queue.Send(append(grouped("A", "a1", "a2"), grouped("B", "b1", "b2")...)...)
 		w := h.StartWorker()
 		elapse(time.Second / 4)
-		if got := of(h.IDsInRunOrder(), "b"); !slices.Equal(got, []string{"b1", "b2"}) {
+		if got := withPrefix(h.IDsInRunOrder(), "b"); !slices.Equal(got, []string{"b1", "b2"}) {
 			t.Errorf("the other group initially ran %q, want both", got)
 		}
 		elapse(time.Minute)
 		w.Stop()
 		h.WantDeadLetter("m-a1", deadletter.Exhausted)
-		if got := of(h.IDsInRunOrder(), "a"); !slices.Equal(got, []string{"a1", "a1", "a1", "a2"}) {
+		if got := withPrefix(h.IDsInRunOrder(), "a"); !slices.Equal(got, []string{"a1", "a1", "a1", "a2"}) {
 			t.Errorf("the group ran %q, want three attempts, then the next message", got)
 		}
 	})
@@ -147,7 +147,7 @@ func TestGroupWaitsWhileItsHeadCannotBeDeadLettered(t *testing.T) {
 	})
 }
 
-func TestGroupsRunInParallelAndOneByOne(t *testing.T) {
+func TestMessagesRunSeriallyWithinGroupAndInParallelAcrossGroups(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 5
 		busy := map[string]int{}
@@ -181,7 +181,7 @@ func TestGroupsRunInParallelAndOneByOne(t *testing.T) {
 	})
 }
 
-func TestGroupBehindALongHeadGoesBackInOrderAndRunsInOrder(t *testing.T) {
+func TestMessagesBehindSlowHeadAreRequeuedAndRunInOrder(t *testing.T) {
 	onExclusiveQueue(t, func(t *testing.T, h *harness) {
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if op.Key().ID == "a" {
@@ -195,7 +195,7 @@ func TestGroupBehindALongHeadGoesBackInOrderAndRunsInOrder(t *testing.T) {
 			t.Errorf("ran %q, want the order preserved", got)
 		}
 		h.WantQueueEmpty()
-		got := of(h.Queue.Journal.All(), "nack")
+		got := withPrefix(h.Queue.Journal.All(), "nack")
 		if !slices.Equal(got[:3], []string{"nack m-b", "nack m-c", "nack m-d"}) {
 			t.Errorf("requeued %q, want them in order", got)
 		}
@@ -204,7 +204,7 @@ func TestGroupBehindALongHeadGoesBackInOrderAndRunsInOrder(t *testing.T) {
 
 // If the second message in a lane is the slow one, the messages behind it are still nacked on time, even if no new
 // message joins the lane.
-func TestWhatIsLeftBehindALongSecondHeadIsRequeued(t *testing.T) {
+func TestMessagesBehindSlowSecondHeadAreRequeued(t *testing.T) {
 	onExclusiveQueue(t, func(t *testing.T, h *harness) {
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			elapse(map[string]time.Duration{"a": 5 * time.Second, "b": 3 * time.Minute}[op.Key().ID])
@@ -226,7 +226,7 @@ func TestWhatIsLeftBehindALongSecondHeadIsRequeued(t *testing.T) {
 	})
 }
 
-func TestLeftHeadSendsBackWhatIsBehind(t *testing.T) {
+func TestGroupOrderIsPreservedWhenHeadIsAbandoned(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.Visibility = 9 * time.Second
 		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -256,7 +256,7 @@ func TestLeftHeadSendsBackWhatIsBehind(t *testing.T) {
 
 // Duplicates wait in memory for the first message with their key, so each needs only one store call, which replays the
 // result instead of finding the operation in progress.
-func TestCopiesOfAKeyMeetInMemory(t *testing.T) {
+func TestDuplicatesWaitInMemoryForOriginal(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Handle = workertest.HandlerHangingFor(time.Second)
 		for i := range 4 {
@@ -276,7 +276,7 @@ func TestCopiesOfAKeyMeetInMemory(t *testing.T) {
 	})
 }
 
-func TestCopyOfAFailedKeyDoesNotRunBeforeItsDelay(t *testing.T) {
+func TestDuplicateOfFailedMessageRespectsRetryDelay(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var at []time.Time
 		h.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
@@ -300,7 +300,7 @@ func TestCopyOfAFailedKeyDoesNotRunBeforeItsDelay(t *testing.T) {
 }
 
 // Messages behind a slow head are nacked, so that they do not fill the worker.
-func TestCopyBehindALongHeadIsRequeued(t *testing.T) {
+func TestDuplicateOfSlowMessageIsNacked(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if op.Key().ID == "k" {
@@ -346,7 +346,7 @@ func TestCopyBehindALongHeadIsRequeued(t *testing.T) {
 }
 
 // A duplicate in a different group cannot wait for the original without blocking its own group, so it is nacked.
-func TestCopiesInDifferentGroups(t *testing.T) {
+func TestDuplicateInDifferentGroupIsNacked(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Handle = workertest.HandlerHangingFor(5 * time.Second)
 		m1, m2 := inGroup("g1", message("k", `{"amount":1}`)), inGroup("g2", message("k", `{"amount":1}`))
@@ -372,7 +372,7 @@ func TestCopiesInDifferentGroups(t *testing.T) {
 }
 
 // If dead-lettering fails, the healthy messages in the same group are delayed only as long as the error warrants.
-func TestFailedDeadLetterAndItsGroup(t *testing.T) {
+func TestGroupDelayAfterDeadLetterFailureDependsOnError(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		err   error // returned by the first attempt to dead-letter
@@ -417,7 +417,7 @@ func TestFailedDeadLetterAndItsGroup(t *testing.T) {
 
 // If the whole group were nacked along with its head every second, the redrive policy would dead-letter the healthy
 // messages too.
-func TestGroupGoesOnBehindADeniedDeadLetter(t *testing.T) {
+func TestGroupContinuesWhenDeadLetteringIsDenied(t *testing.T) {
 	onSharedQueue(t, func(_ *testing.T, h *harness) {
 		h.Queue.Faults.DeadLetter = func(*queue.Message) error { return queue.ErrMisconfigured }
 		h.Queue.Send(inGroup("g", message("", `{}`)), inGroup("g", message("b", `{}`)))

@@ -18,7 +18,7 @@ import (
 
 // With a 30-second visibility timeout and handlers that take ten minutes, neither running nor waiting messages are
 // redelivered.
-func TestVisibilityIsKeptWhileMessagesRunAndWait(t *testing.T) {
+func TestVisibilityIsExtendedForRunningAndWaitingMessages(t *testing.T) {
 	onExclusiveQueue(t, func(t *testing.T, r *harness) {
 		r.Config.Workers = 2
 		r.Handle = workertest.HandlerHangingFor(10 * time.Minute)
@@ -49,7 +49,7 @@ func TestVisibilityIsKeptWhileMessagesRunAndWait(t *testing.T) {
 }
 
 // A message is not redelivered if two consecutive visibility extensions fail, if one hangs, or if all are slow.
-func TestVisibilitySurvivesFailedExtensions(t *testing.T) {
+func TestOccasionalExtensionFailuresDoNotCauseRedelivery(t *testing.T) {
 	calls := 0
 	for name, faults := range map[string]workertest.QueueFaultHooks{
 		"errors": {Extend: func(*queue.Message) error {
@@ -83,26 +83,26 @@ func TestVisibilitySurvivesFailedExtensions(t *testing.T) {
 	}
 }
 
-// reason holds a context's cancellation cause. It is safe for concurrent use.
-type reason struct {
+// cancelCause holds a context's cancellation cause. It is safe for concurrent use.
+type cancelCause struct {
 	mu  sync.Mutex
 	err error
 }
 
-func (r *reason) set(err error) {
+func (r *cancelCause) set(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.err = err
 }
 
-func (r *reason) get() error {
+func (r *cancelCause) get() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.err
 }
 
-// losing returns a handler that blocks until its context is done and then records the cancellation cause.
-func losing(cause *reason) func(context.Context, *dedupe.Operation, order) (string, error) {
+// waitForCancel returns a handler that blocks until its context is done and then records the cancellation cause.
+func waitForCancel(cause *cancelCause) func(context.Context, *dedupe.Operation, order) (string, error) {
 	return func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 		<-ctx.Done()
 		cause.set(context.Cause(ctx))
@@ -112,8 +112,8 @@ func losing(cause *reason) func(context.Context, *dedupe.Operation, order) (stri
 
 func TestHandlerIsCanceledWhenItsMessageIsNoLongerHeld(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		var cause reason
-		h.Handle = losing(&cause)
+		var cause cancelCause
+		h.Handle = waitForCancel(&cause)
 		h.Queue.Faults.Extend = func(*queue.Message) error { return queue.ErrNotHeld }
 		h.Queue.Send(message("k", `{"amount":1}`))
 		w := h.StartWorker()
@@ -142,8 +142,8 @@ func TestHandlerIsCanceledWhenItsMessageIsRevoked(t *testing.T) {
 					h.Source = workertest.MinimalSource{Source: src}
 				}
 				h.Config.Workers = 1
-				var cause reason
-				h.Handle = losing(&cause)
+				var cause cancelCause
+				h.Handle = waitForCancel(&cause)
 				h.Queue.Send(message("a", `{"amount":1}`), message("b", `{"amount":1}`))
 				w := h.StartWorker()
 				elapse(15 * time.Second)
@@ -169,7 +169,7 @@ func TestHandlerIsCanceledWhenItsMessageIsRevoked(t *testing.T) {
 	}
 }
 
-func TestMessageThatWasRevokedBeforeItStartedIsNotStarted(t *testing.T) {
+func TestAlreadyRevokedMessageIsNotStarted(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		revoked := make(chan struct{})
 		close(revoked)
@@ -187,7 +187,7 @@ func TestMessageThatWasRevokedBeforeItStartedIsNotStarted(t *testing.T) {
 
 // A completed message is acked even if it was revoked in the meantime, because a late ack is harmless and can avoid a
 // redelivery.
-func TestCompletedIsAckedAlthoughTheMessageWasLost(t *testing.T) {
+func TestCompletedMessageIsAckedEvenIfRevoked(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		revoked := make(chan struct{})
 		h.Source = workertest.RevokingSource{Queue: h.Queue, Revoked: revoked}
@@ -209,8 +209,8 @@ func TestCompletedIsAckedAlthoughTheMessageWasLost(t *testing.T) {
 // nor nacked.
 func TestHandlerIsCanceledWhenItsLeaseIsLost(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		var cause reason
-		h.Handle = losing(&cause)
+		var cause cancelCause
+		h.Handle = waitForCancel(&cause)
 		h.Queue.Send(message("k", `{"amount":1}`))
 		w := h.StartWorker()
 		elapse(time.Second)
@@ -234,7 +234,7 @@ func TestHandlerIsCanceledWhenItsLeaseIsLost(t *testing.T) {
 	})
 }
 
-func TestNackWaitsForAnExtensionUnderWay(t *testing.T) {
+func TestNackWaitsForInFlightExtension(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.Faults.ExtendLatency, h.Queue.Faults.NackLatency = 5*time.Second, 4*time.Second
 		h.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
@@ -256,7 +256,7 @@ func TestNackWaitsForAnExtensionUnderWay(t *testing.T) {
 
 // If the source can no longer extend visibility, a running handler continues, but a waiting message is abandoned to
 // another worker.
-func TestHoldThatIsOver(t *testing.T) {
+func TestErrCannotExtendAbandonsOnlyWaitingMessages(t *testing.T) {
 	onExclusiveQueue(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 1
 		h.Queue.Faults.Extend = func(*queue.Message) error { return fmt.Errorf("the queue: %w", queue.ErrCannotExtend) }
@@ -284,7 +284,7 @@ func TestHoldThatIsOver(t *testing.T) {
 
 // If the worker loses a message while its claim is in flight, the handler does not start, and the record becomes
 // retryable rather than unknown.
-func TestHoldThatEndsDuringTheClaim(t *testing.T) {
+func TestHandlerDoesNotStartIfMessageIsLostDuringClaim(t *testing.T) {
 	for _, e := range []error{queue.ErrCannotExtend, queue.ErrNotHeld} {
 		t.Run(e.Error(), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
@@ -306,7 +306,7 @@ func TestHoldThatEndsDuringTheClaim(t *testing.T) {
 	}
 }
 
-func TestNothingStartsAfterItsVisibilityEnded(t *testing.T) {
+func TestHandlerDoesNotStartAfterVisibilityTimeoutExpires(t *testing.T) {
 	for name, delay := range map[string]func(h *harness){
 		"slow claim": func(h *harness) { h.Store.Latency = 35 * time.Second },
 		"store outage": func(h *harness) {
@@ -339,10 +339,10 @@ func TestNothingStartsAfterItsVisibilityEnded(t *testing.T) {
 	}
 }
 
-// departing is a source that marks each message as reassigned one second after delivering it.
-type departing struct{ *fakeQueue }
+// reassigningSource is a source that marks each message as reassigned one second after delivering it.
+type reassigningSource struct{ *fakeQueue }
 
-func (d departing) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+func (d reassigningSource) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	ms, err := d.fakeQueue.Receive(ctx, limit)
 	for _, m := range ms {
 		gone := make(chan struct{})
@@ -354,13 +354,13 @@ func (d departing) Receive(ctx context.Context, limit int) ([]*queue.Message, er
 
 // When a message is reassigned to another worker, its handler continues if it is already running, but is not started
 // otherwise.
-func TestHoldOverEndsOnlyWhatWaits(t *testing.T) {
+func TestReassignmentAbandonsOnlyWaitingMessages(t *testing.T) {
 	onExclusiveQueue(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 1
 		h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			return "", wait(ctx, 5*time.Second)
 		}
-		h.Source = departing{h.Queue}
+		h.Source = reassigningSource{h.Queue}
 		h.Queue.Send(message("runs", `{"amount":1}`), message("waits", `{"amount":1}`))
 		w := h.StartWorker()
 		elapse(10 * time.Second)
@@ -378,14 +378,14 @@ func TestHoldOverEndsOnlyWhatWaits(t *testing.T) {
 	})
 }
 
-// rebalancing is a source that revokes each message one second after delivering it, and counts abandoned messages.
-type rebalancing struct {
+// rebalancingSource is a source that revokes each message one second after delivering it, and counts abandoned messages.
+type rebalancingSource struct {
 	*fakeQueue
 
-	left atomic.Int32
+	abandoned atomic.Int32
 }
 
-func (r *rebalancing) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+func (r *rebalancingSource) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	ms, err := r.fakeQueue.Receive(ctx, limit)
 	for _, m := range ms {
 		gone := make(chan struct{})
@@ -395,22 +395,22 @@ func (r *rebalancing) Receive(ctx context.Context, limit int) ([]*queue.Message,
 	return ms, err
 }
 
-func (r *rebalancing) Settle(ctx context.Context, m *queue.Message, d queue.Settlement) (bool, error) {
+func (r *rebalancingSource) Settle(ctx context.Context, m *queue.Message, d queue.Settlement) (bool, error) {
 	if d.Disposition == queue.Abandoned {
-		r.left.Add(1)
+		r.abandoned.Add(1)
 	}
 	return r.fakeQueue.Settle(ctx, m, d)
 }
 
 // A handler interrupted by a rebalance has not failed, so its attempt does not count. The source is notified of each
 // abandoned message.
-func TestRevocationCostsNoAttempt(t *testing.T) {
+func TestRevocationDoesNotCountAsAttempt(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			<-ctx.Done()
 			return "", context.Cause(ctx)
 		}
-		src := &rebalancing{fakeQueue: h.Queue}
+		src := &rebalancingSource{fakeQueue: h.Queue}
 		h.Source = src
 		h.Queue.Send(message("k", `{"amount":1}`))
 		h.RunWorkerFor(10 * time.Minute)
@@ -422,7 +422,7 @@ func TestRevocationCostsNoAttempt(t *testing.T) {
 			t.Errorf("the record is %v after attempt %d, attention reasons %d; want retryable with no attempt counted",
 				rec.State, rec.Retry.Attempt, rec.Attention.Reasons)
 		}
-		if n := int(src.left.Load()); n < 7 {
+		if n := int(src.abandoned.Load()); n < 7 {
 			t.Errorf("the source was notified of %d abandoned messages, want at least 7", n)
 		}
 	})

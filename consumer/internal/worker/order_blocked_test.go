@@ -16,20 +16,20 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// failures is a handler whose duration and set of failing keys can be changed while a test runs.
-type failures struct {
+// flakyHandler is a handler whose duration and set of failing keys can be changed while a test runs.
+type flakyHandler struct {
 	mu    sync.Mutex
 	ids   []string
 	takes time.Duration
 }
 
-func (f *failures) set(takes time.Duration, ids ...string) {
+func (f *flakyHandler) set(takes time.Duration, ids ...string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.ids, f.takes = ids, takes
 }
 
-func (f *failures) handle(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+func (f *flakyHandler) handle(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 	f.mu.Lock()
 	ids, takes := f.ids, f.takes
 	f.mu.Unlock()
@@ -48,9 +48,9 @@ func wantBlocked(t *testing.T, w *workertest.RunningWorker, n int, since time.Ti
 	}
 }
 
-func TestBlockedGroups(t *testing.T) {
+func TestHealthReportsBlockedGroups(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		var f failures
+		var f flakyHandler
 		h.Handle = f.handle
 		f.set(0, "a", "b")
 		w := h.StartWorker()
@@ -75,9 +75,9 @@ func TestBlockedGroups(t *testing.T) {
 
 // A worker is not notified when another worker finishes the head of a blocked group. It stops reporting the group as
 // blocked when it receives a later message from that group, or after a timeout.
-func TestBlockedGroupsAreForgotten(t *testing.T) {
+func TestBlockedGroupIsClearedIfHeadCompletesElsewhere(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		var f failures
+		var f flakyHandler
 		h.Handle = f.handle
 		f.set(0, "a", "b")
 		began := time.Now()
@@ -108,7 +108,7 @@ func TestBlockedGroupsAreForgotten(t *testing.T) {
 }
 
 // A group is still reported as blocked if its head is delayed for longer than the messages behind it.
-func TestAGroupIsBlockedForAsLongAsItsHeadStaysAway(t *testing.T) {
+func TestGroupStaysBlockedWhileItsHeadIsDelayed(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.Faults.NackLatency = time.Second // Ensure that the head is redelivered without its successor.
 		h.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
@@ -130,9 +130,9 @@ func TestAGroupIsBlockedForAsLongAsItsHeadStaysAway(t *testing.T) {
 }
 
 // Not every broker assigns message IDs.
-func TestBlockedGroupsOfMessagesWithoutIDs(t *testing.T) {
+func TestBlockedGroupsAreTrackedWithoutMessageIDs(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		var f failures
+		var f flakyHandler
 		h.Handle = f.handle
 		f.set(0, "a")
 		first := time.Now()

@@ -13,7 +13,7 @@ func inGroup(id string) *Delivery { return &Delivery{Message: &queue.Message{ID:
 
 // A lane that grows too long drops the positions of requeued messages. It must not drop a message that has since been
 // redelivered.
-func TestLongLineKeepsHeldMessages(t *testing.T) {
+func TestTrimmingLongLaneKeepsRedeliveredMessages(t *testing.T) {
 	t.Parallel()
 	var o laneSet
 	l := o.add(inGroup("head"))
@@ -34,7 +34,7 @@ func TestLongLineKeepsHeldMessages(t *testing.T) {
 
 // A message waiting behind the head is dead-lettered instead of nacked if it is on its last delivery. It will not be
 // redelivered, so later messages must not wait for it.
-func TestDeadLetteredFollowerHoldsNoLaterMessageBack(t *testing.T) {
+func TestDeadLetteredFollowerDoesNotBlockLaterMessages(t *testing.T) {
 	t.Parallel()
 	for disposition, want := range map[queue.Disposition]bool{queue.Nacked: true, queue.DeadLettered: false} {
 		w, follower := &Worker{}, inGroup("follower")
@@ -48,7 +48,7 @@ func TestDeadLetteredFollowerHoldsNoLaterMessageBack(t *testing.T) {
 	}
 }
 
-func TestMessageWithoutIDDoesNotJumpTheLine(t *testing.T) {
+func TestMessageWithoutIDIsAddedAtEndOfLane(t *testing.T) {
 	t.Parallel()
 	var o laneSet
 	a, b, c := inGroup(""), inGroup(""), inGroup("")
@@ -63,7 +63,7 @@ func TestMessageWithoutIDDoesNotJumpTheLine(t *testing.T) {
 
 // A lane has no position for a message whose ack failed or that was last held by another worker. In that case the lane
 // must follow the order in which the source delivers the messages.
-func TestMessageThatLostItsPlaceIsNotOvertaken(t *testing.T) {
+func TestMessageWithoutLanePositionIsNotOvertaken(t *testing.T) {
 	t.Parallel()
 	for _, sameResponse := range []bool{true, false} {
 		var o laneSet

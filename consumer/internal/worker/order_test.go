@@ -18,18 +18,18 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// late is a source that simulates a slow connection by delaying the first batch that starts with the given message ID.
-type late struct {
+// lateSource is a source that simulates a slow connection by delaying the first batch that starts with the given message ID.
+type lateSource struct {
 	*fakeQueue
 
-	id    string
-	after time.Duration
-	was   atomic.Bool
+	id      string
+	after   time.Duration
+	delayed atomic.Bool
 }
 
-func (l *late) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+func (l *lateSource) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	msgs, err := l.fakeQueue.Receive(ctx, limit)
-	if len(msgs) > 0 && msgs[0].ID == l.id && !l.was.Swap(true) {
+	if len(msgs) > 0 && msgs[0].ID == l.id && !l.delayed.Swap(true) {
 		elapse(l.after)
 	}
 	return msgs, err
@@ -51,10 +51,10 @@ func (h *harness) failsOnce(
 
 // The head fails while the source is already delivering the next message. That message must wait for the head's retry,
 // even though the worker holds no other message from the group when it arrives.
-func TestWhatWasGivenOutBehindAHeldHeadDoesNotOvertakeIt(t *testing.T) {
+func TestMessageInTransitDoesNotOvertakeFailedHead(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.NoGroupBlocking = true
-		h.Source = &late{fakeQueue: h.Queue, id: "m-b", after: time.Second}
+		h.Source = &lateSource{fakeQueue: h.Queue, id: "m-b", after: time.Second}
 		h.Handle = h.failsOnce("a", 500*time.Millisecond, 10*time.Second)
 		h.Queue.Send(grouped("g", "a")...)
 		w := h.StartWorker()
@@ -76,10 +76,10 @@ func TestWhatWasGivenOutBehindAHeldHeadDoesNotOvertakeIt(t *testing.T) {
 
 // A message is nacked because it arrived ahead of its group's head, and the nack takes longer than the head's retry
 // delay. Later messages must still wait for the nacked message.
-func TestNothingOvertakesWhatCameTooEarly(t *testing.T) {
+func TestMessageNackedForArrivingEarlyIsNotOvertaken(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.NoGroupBlocking = true
-		h.Source = &late{fakeQueue: h.Queue, id: "m-b", after: time.Second}
+		h.Source = &lateSource{fakeQueue: h.Queue, id: "m-b", after: time.Second}
 		h.Queue.Faults.Nack = func(m *queue.Message) error {
 			if m.ID == "m-b" {
 				elapse(20 * time.Second)
@@ -105,7 +105,7 @@ func TestNothingOvertakesWhatCameTooEarly(t *testing.T) {
 // Receive may block for hours, so a call that began before the head was nacked did not necessarily fetch its messages
 // before the nack. If workers assumed that it did, each one that once held the head would nack those messages and raise
 // their receive counts.
-func TestAHeadThatWasDoneElsewhereCostsNoReceives(t *testing.T) {
+func TestSuccessorIsNotNackedIfHeadCompletedElsewhere(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if op.Key().ID == "a" {
@@ -132,7 +132,7 @@ func TestAHeadThatWasDoneElsewhereCostsNoReceives(t *testing.T) {
 
 // A running head's visibility timeout expires, so the same worker receives it and its successors again. The head stays
 // first after they have all been nacked and redelivered.
-func TestAHeadThatComesBehindItselfStaysAhead(t *testing.T) {
+func TestHeadRedeliveredWhileRunningStaysFirst(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.Faults.Extend = func(m *queue.Message) error {
 			if m.ID == "m-a" {
@@ -184,7 +184,7 @@ func TestGroupWaitsForAMessageWhoseNackFailed(t *testing.T) {
 }
 
 // A message joins its lane after the head was nacked, while the successors are still being nacked.
-func TestWhatComesWhileAGroupGoesBackDoesNotOvertake(t *testing.T) {
+func TestNewMessageDoesNotOvertakeGroupBeingNacked(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.NoGroupBlocking = true
 		h.Queue.Faults.NackLatency = 2 * time.Second
@@ -203,7 +203,7 @@ func TestWhatComesWhileAGroupGoesBackDoesNotOvertake(t *testing.T) {
 }
 
 // A store outage does not count as the head's running time, so it does not lengthen the successors' delay.
-func TestAnOutageIsNotTheHeadsTime(t *testing.T) {
+func TestStoreOutageDoesNotCountAsHeadRunningTime(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Handle = workertest.HandlerHangingFor(5 * time.Second)
 		h.Store.FailAllCalls(errBroken)
@@ -226,7 +226,7 @@ func TestAnOutageIsNotTheHeadsTime(t *testing.T) {
 	})
 }
 
-func TestUnknownSkipIsForGroupsOnly(t *testing.T) {
+func TestDeadLetterUnknownInGroupAppliesOnlyToGroupedMessages(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Recovery, h.Config.DeadLetterUnknownInGroup = dedupe.AtMostOnce(), true
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -256,20 +256,20 @@ func TestUnknownSkipIsForGroupsOnly(t *testing.T) {
 	})
 }
 
-// slow is a queue that adds random latency to receives and nacks.
-type slow struct {
+// slowQueue is a queue that adds random latency to receives and nacks.
+type slowQueue struct {
 	*fakeQueue
 
 	rng *workertest.SeededRand
 }
 
-func (s *slow) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+func (s *slowQueue) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	msgs, err := s.fakeQueue.Receive(ctx, limit)
 	elapse(s.rng.DurationBelow(20 * time.Millisecond))
 	return msgs, err
 }
 
-func (s *slow) Settle(ctx context.Context, m *queue.Message, d queue.Settlement) (bool, error) {
+func (s *slowQueue) Settle(ctx context.Context, m *queue.Message, d queue.Settlement) (bool, error) {
 	if d.Disposition == queue.Nacked {
 		elapse(s.rng.DurationBelow(30 * time.Millisecond))
 		defer func() { elapse(s.rng.DurationBelow(30 * time.Millisecond)) }()
@@ -279,13 +279,13 @@ func (s *slow) Settle(ctx context.Context, m *queue.Message, d queue.Settlement)
 
 // Slow calls, pauses and failing heads neither reorder a group nor cause endless nacks. An eager source breaks the
 // contract by delivering past a delayed message, so it is tested without failures.
-func TestRandomCallsKeepTheOrderOfGroups(t *testing.T) {
+func TestGroupOrderIsPreservedUnderRandomDelaysAndFailures(t *testing.T) {
 	for seed := range basetest.Seeds(t, basetest.SeedCount(40, 200)) {
 		eager := seed%2 == 0
 		t.Run(fmt.Sprintf("eager %v seed %d", eager, seed), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
 				d := workertest.NewSeededRand(seed)
-				h.Queue.NoGroupBlocking, h.Source, h.Config.Workers = eager, &slow{h.Queue, d}, 1+int(seed%5)
+				h.Queue.NoGroupBlocking, h.Source, h.Config.Workers = eager, &slowQueue{h.Queue, d}, 1+int(seed%5)
 				h.Config.Dedupe.MaxAttempts = 1000 // Among 6,000 messages, some will fail five times in a row.
 				h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 					err := wait(ctx, d.DurationBelow(5*time.Millisecond))
@@ -311,7 +311,7 @@ func TestRandomCallsKeepTheOrderOfGroups(t *testing.T) {
 				w.Stop()
 				h.WantQueueEmpty()
 				for g := range want {
-					if got := slices.Compact(of(h.IDsInRunOrder(), fmt.Sprint("g", g))); !slices.Equal(got, want[g]) {
+					if got := slices.Compact(withPrefix(h.IDsInRunOrder(), fmt.Sprint("g", g))); !slices.Equal(got, want[g]) {
 						t.Errorf("group %d ran %q, want %q", g, got, want[g])
 					}
 				}
@@ -325,27 +325,27 @@ func TestRandomCallsKeepTheOrderOfGroups(t *testing.T) {
 	}
 }
 
-// shared is a queue for which several workers compete.
-type shared struct {
+// sharedQueue is a queue for which several workers compete.
+type sharedQueue struct {
 	*fakeQueue
 
 	maxReceives int
 }
 
-func (s shared) Describe() queue.Capabilities {
+func (s sharedQueue) Describe() queue.Capabilities {
 	return queue.Capabilities{VisibilityTimeout: s.Visibility, CompetingConsumers: true, MaxReceives: s.maxReceives}
 }
 
-// overlapping is a source whose first Receive makes a second poll, the response to which is returned by the next
+// pollAheadSource is a source whose first Receive makes a second poll, the response to which is returned by the next
 // Receive.
-type overlapping struct {
-	shared
+type pollAheadSource struct {
+	sharedQueue
 
 	calls    int
 	response []*queue.Message
 }
 
-func (o *overlapping) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+func (o *pollAheadSource) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	o.calls++
 	switch o.calls {
 	case 1:
@@ -361,9 +361,9 @@ func (o *overlapping) Receive(ctx context.Context, limit int) ([]*queue.Message,
 
 // The worker has no capacity to call Receive again until it has nacked the head. That call returns a message that was
 // polled before the nack, which must not overtake the head.
-func TestResponseOfAnEarlierPollDoesNotOvertakeANack(t *testing.T) {
+func TestMessagePolledBeforeNackDoesNotOvertakeHead(t *testing.T) {
 	onSharedQueue(t, func(t *testing.T, h *harness) {
-		h.Queue.NoGroupBlocking, h.Source, h.Config.Workers = true, &overlapping{shared: shared{h.Queue, 0}}, 1
+		h.Queue.NoGroupBlocking, h.Source, h.Config.Workers = true, &pollAheadSource{sharedQueue: sharedQueue{h.Queue, 0}}, 1
 		h.Handle = h.failsOnce("a", 500*time.Millisecond, 5*time.Second)
 		h.Queue.Send(grouped("g", "a", "b")...)
 		h.RunWorkerFor(time.Minute)
@@ -373,11 +373,11 @@ func TestResponseOfAnEarlierPollDoesNotOvertakeANack(t *testing.T) {
 	})
 }
 
-func TestMessagesBehindHeadsAreBounded(t *testing.T) {
+func TestNumberOfMessagesWaitingInLanesIsBounded(t *testing.T) {
 	const workers = 16
 	for size, most := range map[int]int{0: workers + 9*(workers+10), 1 << 20: workers + 32} {
 		onSharedQueue(t, func(t *testing.T, r *harness) {
-			r.Source, r.Handle = shared{r.Queue, 1}, workertest.SlowHandler(time.Hour)
+			r.Source, r.Handle = sharedQueue{r.Queue, 1}, workertest.SlowHandler(time.Hour)
 			body := []byte(`{"amount":1,"pad":"` + strings.Repeat("x", max(size-1000, 0)) + `"}`)
 			for i := range 400 {
 				m := inGroup(fmt.Sprint("g", i/100), message(fmt.Sprint("k", i), ""))
@@ -395,9 +395,9 @@ func TestMessagesBehindHeadsAreBounded(t *testing.T) {
 	}
 }
 
-func TestJammedGroupGoesToAnotherWorkerInOrder(t *testing.T) {
+func TestBusyWorkerOffloadsGroupInOrder(t *testing.T) {
 	onSharedQueue(t, func(t *testing.T, r *harness) {
-		r.Source, r.Config.Workers = shared{r.Queue, 0}, 1
+		r.Source, r.Config.Workers = sharedQueue{r.Queue, 0}, 1
 		r.Handle = r.failsOnce("slow", 10*time.Second, 0)
 		r.SendMany("quick", 30)
 		r.Queue.Send(message("slow", `{}`))
@@ -406,7 +406,7 @@ func TestJammedGroupGoesToAnotherWorkerInOrder(t *testing.T) {
 		defer jammed.Stop()
 		elapse(2 * time.Second)
 		r.RunWorkerFor(time.Second)
-		if got, want := of(r.IDsInRunOrder(), "g"), []string{"g1", "g2", "g3"}; !slices.Equal(got, want) {
+		if got, want := withPrefix(r.IDsInRunOrder(), "g"), []string{"g1", "g2", "g3"}; !slices.Equal(got, want) {
 			t.Errorf("ran %q, want %q", got, want)
 		}
 		if h, e := jammed.Health(), r.FirstEvent("m-g1"); h.BlockedGroups != 0 || !e.Requeued {
@@ -415,13 +415,13 @@ func TestJammedGroupGoesToAnotherWorkerInOrder(t *testing.T) {
 	})
 }
 
-func TestDelayedMessageLeavesItsCapacityToOthers(t *testing.T) {
+func TestRateLimitedMessageDoesNotUseReceiveCapacity(t *testing.T) {
 	onSharedQueue(t, func(t *testing.T, h *harness) {
 		keys, err := ratelimit.New(ratelimit.Config{PerSecond: 0.2, Burst: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
-		h.Source, h.Config.Workers, h.Config.TenantLimiter = shared{h.Queue, 0}, 1, keys
+		h.Source, h.Config.Workers, h.Config.TenantLimiter = sharedQueue{h.Queue, 0}, 1, keys
 		h.Handle = workertest.SlowHandler(time.Second)
 		h.SendMany("k", 3)
 		w := h.StartWorker()

@@ -35,7 +35,7 @@ func (h *harness) redeliver() {
 	}
 }
 
-func TestBusyGroupBehindALongRetryAfterStopsNobody(t *testing.T) {
+func TestLargeGroupWithLongRetryAfterDoesNotBlockOtherMessages(t *testing.T) {
 	for _, successes := range []int{0, 1} { // A success ends the outage, but not the RetryAfter delay.
 		inBubble(t, func(t *testing.T, h *harness) {
 			h.Queue.NoGroupBlocking = true
@@ -75,7 +75,7 @@ func TestFailingRetriesDoNotProlongAnOutage(t *testing.T) {
 	})
 }
 
-func TestOneFailureAmongManyRetriesStopsNobody(t *testing.T) {
+func TestOneUnavailableMessageDoesNotBlockOtherRetries(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Workers, h.Config.Backoff = 2, time.Hour
 		h.respondWith("retry", time.Second, errPlain)
@@ -84,7 +84,7 @@ func TestOneFailureAmongManyRetriesStopsNobody(t *testing.T) {
 		h.SendMany("retry", 300)
 		h.redeliver()
 		h.RunWorkerFor(time.Minute)
-		if n := len(of(h.IDsInRunOrder(), "retry")); n <= 40 {
+		if n := len(withPrefix(h.IDsInRunOrder(), "retry")); n <= 40 {
 			t.Errorf("got %d retries in a minute, want over 40", n)
 		}
 		if !h.Queue.Shared { // On a shared queue, requeuing held messages changes the order.
@@ -93,7 +93,7 @@ func TestOneFailureAmongManyRetriesStopsNobody(t *testing.T) {
 	})
 }
 
-func TestDeclinedProbesDoNotDelayTheRecovery(t *testing.T) {
+func TestDeclinedProbesDoNotDelayRecovery(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		o := h.StartProviderOutage(61 * time.Second)
 		h.respondWith("declined", 0, dedupe.Permanent(errPlain))
@@ -105,7 +105,7 @@ func TestDeclinedProbesDoNotDelayTheRecovery(t *testing.T) {
 	})
 }
 
-func TestStoreFailuresDuringAnOutageCostNoExtraDelivery(t *testing.T) {
+func TestStoreFailuresDuringProviderOutageCauseNoExtraDeliveries(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		o := h.StartProviderOutage(time.Hour)
 		h.Queue.Send(grouped("g", "a", "b")...)
@@ -122,7 +122,7 @@ func TestStoreFailuresDuringAnOutageCostNoExtraDelivery(t *testing.T) {
 }
 
 // SQS may accept a visibility extension even if another worker has received the message in the meantime.
-func TestMessageThatWasVisibleDuringItsRunDoesNotRunAgain(t *testing.T) {
+func TestMessageIsNotRetriedLocallyAfterVisibilityTimeoutLapses(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		began := time.Now()
 		h.Queue.Faults.Extend = func(*queue.Message) error {
@@ -163,7 +163,7 @@ func hangBefore(id string, until <-chan struct{}) func(context.Context, *queue.M
 	}
 }
 
-func TestRetriesThatSucceedAreNotHoarded(t *testing.T) {
+func TestSuccessfulRetriesDoNotIncreasePrefetch(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.respondWith("k", time.Second, nil)
 		h.SendMany("k", 200)
@@ -176,7 +176,7 @@ func TestRetriesThatSucceedAreNotHoarded(t *testing.T) {
 	})
 }
 
-func TestRawHandlerMayWipeTheBodyOfAMessageThatRunsAgain(t *testing.T) {
+func TestRetrySucceedsAfterRawHandlerClearsBody(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.StartProviderOutage(5 * time.Second)
 		wipe := func(ctx context.Context, op *dedupe.Operation, m *queue.Message) (dedupe.Result, error) {
@@ -195,7 +195,7 @@ func TestRawHandlerMayWipeTheBodyOfAMessageThatRunsAgain(t *testing.T) {
 	})
 }
 
-func TestSuccessThatBeganBeforeTheOutageCostsOthersNoAttempt(t *testing.T) {
+func TestOutageUsesNoAttemptsEvenIfEarlierHandlerSucceeds(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		o := h.StartProviderOutage(5 * time.Minute)
 		h.respondWith("slow", 50*time.Second, nil)
@@ -207,7 +207,7 @@ func TestSuccessThatBeganBeforeTheOutageCostsOthersNoAttempt(t *testing.T) {
 	})
 }
 
-func TestDuplicatesDoNotUseUpTheProbes(t *testing.T) {
+func TestDuplicatesDoNotConsumeOutageProbes(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.SendMany("done", 5)
 		h.RunWorkerFor(time.Second)
@@ -220,7 +220,7 @@ func TestDuplicatesDoNotUseUpTheProbes(t *testing.T) {
 	})
 }
 
-func TestOneUnavailableErrorDoesNotLiftMaxAttempts(t *testing.T) {
+func TestMaxAttemptsStillAppliesAfterUnavailableError(t *testing.T) {
 	inBubble(t, func(_ *testing.T, h *harness) {
 		h.Config.Dedupe.MaxAttempts = 3
 		h.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
@@ -252,7 +252,7 @@ func TestPausedWorkerReportsNoOutage(t *testing.T) {
 	})
 }
 
-func TestHandleBatchStopsHidingAMessageThatItHasAbandoned(t *testing.T) {
+func TestHandleBatchStopsExtendingAbandonedMessage(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		stuck := make(chan struct{})
 		defer close(stuck)
@@ -272,7 +272,7 @@ func TestHandleBatchStopsHidingAMessageThatItHasAbandoned(t *testing.T) {
 	})
 }
 
-func TestPoisonedMessageStopsNobodyAndEndsAsADeadLetterAfterADay(t *testing.T) {
+func TestPoisonMessageDoesNotBlockOthersAndIsDeadLetteredAfterADay(t *testing.T) {
 	basetest.SkipIfShort(t)
 	inCostlyBubble(t, func(t *testing.T, h *harness) {
 		h.StartProviderOutage(0)
@@ -292,7 +292,7 @@ func TestPoisonedMessageStopsNobodyAndEndsAsADeadLetterAfterADay(t *testing.T) {
 	})
 }
 
-func TestOneReasonEndingDoesNotEndAnother(t *testing.T) {
+func TestWorkerStaysPausedWhenOutagesEnd(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		o := h.StartProviderOutage(2 * time.Minute)
 		h.SendMany("k", 30)

@@ -19,7 +19,7 @@ import (
 
 // During a ten-minute store outage, the worker runs no handlers and stops receiving. A message that it already holds is
 // therefore redelivered at most once on a shared queue, and never on an exclusive one.
-func TestStoreOutageBurnsNothing(t *testing.T) {
+func TestStoreOutageDoesNotExhaustReceives(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		r.Config.Workers = 2
 		for i := range 40 {
@@ -80,7 +80,7 @@ func TestNothingIsReceivedDuringAnOutage(t *testing.T) {
 
 // A task whose outcome cannot be written keeps its slot and its message. Health reports the unwritten outcome and the
 // error.
-func TestOutageDuringCompletion(t *testing.T) {
+func TestMessageIsHeldUntilOutcomeCanBeWritten(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
 			r.Store.FailAllCalls(errBroken)
@@ -114,7 +114,7 @@ func TestOutageDuringCompletion(t *testing.T) {
 }
 
 // A completed side effect is recorded even if the worker loses the message while it waits for the store.
-func TestOutageDuringCompletionOutlivesTheLossOfTheMessage(t *testing.T) {
+func TestOutcomeIsWrittenAfterOutageEvenIfMessageIsLost(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var lost atomic.Bool
 		h.Queue.Faults.Extend = func(*queue.Message) error {
@@ -142,7 +142,7 @@ func TestOutageDuringCompletionOutlivesTheLossOfTheMessage(t *testing.T) {
 }
 
 // An unreadable record affects only its own message, not the whole worker.
-func TestUnreadableRecordStopsNothing(t *testing.T) {
+func TestUnreadableRecordDoesNotBlockOtherMessages(t *testing.T) {
 	basetest.SkipIfShort(t)
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Store.SetHooks(func(_, id string, _ store.Record) error {
@@ -176,7 +176,7 @@ func TestUnreadableRecordStopsNothing(t *testing.T) {
 }
 
 // If the store throttles a single key for a minute, its message waits and the record is not treated as unusable.
-func TestBrownOutOfOneKeyBurnsNothing(t *testing.T) {
+func TestThrottledKeyDoesNotExhaustReceives(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var out atomic.Bool
 		out.Store(true)
@@ -202,7 +202,7 @@ func TestBrownOutOfOneKeyBurnsNothing(t *testing.T) {
 	})
 }
 
-func TestStopInAnOutageLeavesNoMessageHidden(t *testing.T) {
+func TestShutdownDuringStoreOutageLeavesNoMessageHidden(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Store.FailAllCalls(errBroken)
 		h.Queue.Send(message("a", `{"amount":1}`), message("b", `{"amount":1}`))
@@ -221,7 +221,7 @@ func TestStopInAnOutageLeavesNoMessageHidden(t *testing.T) {
 }
 
 // After a long outage, the worker still recovers promptly from a short one.
-func TestProbeStartsAnewAfterAnOutage(t *testing.T) {
+func TestProbeBackoffResetsAfterOutage(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Store.FailAllCalls(errBroken)
 		h.Queue.Send(message("a", `{"amount":1}`))
@@ -240,9 +240,9 @@ func TestProbeStartsAnewAfterAnOutage(t *testing.T) {
 	})
 }
 
-// panics makes the store panic in every call for which on returns true. Other calls fail with otherwise, or succeed if
+// panicInStore makes the store panic in every call for which on returns true. Other calls fail with otherwise, or succeed if
 // it is nil.
-func (h *harness) panics(on func(call string) bool, otherwise error) {
+func (h *harness) panicInStore(on func(call string) bool, otherwise error) {
 	h.Store.SetHooks(func(call, _ string, _ store.Record) error {
 		if on(call) {
 			h.Store.HookMu.Unlock() // The store holds this lock while it calls the hook.
@@ -254,9 +254,9 @@ func (h *harness) panics(on func(call string) bool, otherwise error) {
 
 // If the store panics while writing the outcome, the message is abandoned, as with any outcome that could not be
 // written. Its event still reports that the handler ran.
-func TestPanicOfTheStoreAtTheCompletion(t *testing.T) {
+func TestStorePanicDuringCompletionAbandonsMessage(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
-		r.panics(func(call string) bool { return call == "swap completed" }, nil)
+		r.panicInStore(func(call string) bool { return call == "swap completed" }, nil)
 		r.Queue.Send(message("k", `{"amount":1}`))
 		w := r.StartWorker()
 		elapse(time.Second)
@@ -271,9 +271,9 @@ func TestPanicOfTheStoreAtTheCompletion(t *testing.T) {
 }
 
 // A panic during a store probe is treated as a failed probe.
-func TestPanicOfTheStoreAtTheProbe(t *testing.T) {
+func TestStorePanicDuringProbeCountsAsFailedProbe(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		h.panics(func(call string) bool { return call == "load" }, errBroken)
+		h.panicInStore(func(call string) bool { return call == "load" }, errBroken)
 		h.Queue.Send(message("k", `{"amount":1}`))
 		w := h.StartWorker()
 		elapse(time.Minute)
@@ -288,7 +288,7 @@ func TestPanicOfTheStoreAtTheProbe(t *testing.T) {
 
 // A store that accepts reads but rejects writes counts as one outage, although every ping succeeds. The outage is
 // reported once, and the worker is not ready until it ends.
-func TestWritesAloneFailingIsOneFault(t *testing.T) {
+func TestReadOnlyStoreCountsAsOneContinuousOutage(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		var log basetest.SyncBuffer
 		r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))

@@ -10,7 +10,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-func TestPause(t *testing.T) {
+func TestPauseStopsReceivingAndLetsHandlersFinish(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		r.Config.Workers = 2
 		r.Handle = workertest.HandlerHangingFor(20 * time.Second)
@@ -52,7 +52,7 @@ func TestPause(t *testing.T) {
 	})
 }
 
-func TestPausedBeforeRun(t *testing.T) {
+func TestWorkerPausedBeforeRunDoesNotReceive(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		r.Queue.Send(message("k", `{"amount":1}`))
 		c := r.NewConsumer()
@@ -78,7 +78,7 @@ func TestPausedBeforeRun(t *testing.T) {
 }
 
 // A pause during a store outage nacks the waiting messages. The outage is still reported.
-func TestPauseInAnOutage(t *testing.T) {
+func TestPauseDuringStoreOutageRequeuesWaitingMessages(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		r.Store.FailAllCalls(errBroken)
 		r.Queue.Send(message("k", `{"amount":1}`))
@@ -98,33 +98,33 @@ func TestPauseInAnOutage(t *testing.T) {
 	})
 }
 
-// polled is a queue that reports when the broker last responded, as real sources do.
-type polled struct {
+// polledQueue is a queue that reports when the broker last responded, as real sources do.
+type polledQueue struct {
 	*fakeQueue
 
-	responses time.Duration // interval between broker responses; zero means the broker never responds
-	silent    time.Time     // when the broker stops responding; zero means it never stops
+	interval time.Duration // interval between broker responses; zero means the broker never responds
+	stopsAt  time.Time     // when the broker stops responding; zero means it never stops
 }
 
-func (p *polled) lastPoll() time.Time {
+func (p *polledQueue) lastPoll() time.Time {
 	now := time.Now()
-	if !p.silent.IsZero() && now.After(p.silent) {
-		now = p.silent
+	if !p.stopsAt.IsZero() && now.After(p.stopsAt) {
+		now = p.stopsAt
 	}
-	if p.responses == 0 {
+	if p.interval == 0 {
 		return time.Time{}
 	}
-	return now.Truncate(p.responses)
+	return now.Truncate(p.interval)
 }
 
-func (p *polled) Describe() queue.Capabilities {
+func (p *polledQueue) Describe() queue.Capabilities {
 	t := p.fakeQueue.Describe()
 	t.LastPoll = p.lastPoll
 	return t
 }
 
 // A Receive that began before a pause returns the successor of a message that the pause nacked. The order still holds.
-func TestLateResponseDoesNotOvertakeInAPause(t *testing.T) {
+func TestLateReceiveDuringPausePreservesGroupOrder(t *testing.T) {
 	onExclusiveQueue(t, func(t *testing.T, r *harness) {
 		r.Queue.NoGroupBlocking, r.Config.Workers = true, 1
 		r.Handle = workertest.HandlerHangingFor(time.Second)
@@ -160,7 +160,7 @@ func TestLateResponseDoesNotOvertakeInAPause(t *testing.T) {
 
 // Pause nacks a group's messages one at a time. While b is still being nacked, a is redelivered along with a new
 // message, c, which must wait for b.
-func TestNothingOvertakesWhatIsStillOnItsWayBack(t *testing.T) {
+func TestMessageStillBeingNackedIsNotOvertaken(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.NoGroupBlocking, h.Config.Workers = true, 1
 		h.Handle = workertest.HandlerHangingFor(time.Second)

@@ -30,8 +30,8 @@ func TestInvariantsHoldWhenEverythingFailsAtOnce(t *testing.T) {
 	for seed := range basetest.Seeds(t, *seeds) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := &chaosTest{t: t, seed: seed, throws: map[string]uint64{}}
-				s.blow()
+				s := &chaosTest{t: t, seed: seed, rolls: map[string]uint64{}}
+				s.run()
 			})
 		})
 	}
@@ -42,11 +42,11 @@ type chaosTest struct {
 	t    *testing.T
 	seed uint64
 
-	baseline, brokerDown, storeDown, providerDown atomic.Bool
+	noFaults, brokerDown, storeDown, providerDown atomic.Bool
 	unsettled                                     atomic.Int64
 
 	mu      sync.Mutex
-	throws  map[string]uint64
+	rolls   map[string]uint64
 	entries []*entry
 	sent    int
 }
@@ -56,16 +56,16 @@ type chaosTest struct {
 func (c *chaosTest) roll(about string, n int) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.throws[about]++
-	return rand.New(rand.NewPCG(c.seed, uint64(crc32.ChecksumIEEE([]byte(about)))<<32|c.throws[about])).IntN(n)
+	c.rolls[about]++
+	return rand.New(rand.NewPCG(c.seed, uint64(crc32.ChecksumIEEE([]byte(about)))<<32|c.rolls[about])).IntN(n)
 }
 
 func (c *chaosTest) chance(about string, percent int) bool {
-	return !c.baseline.Load() && c.roll(about, 100) < percent
+	return !c.noFaults.Load() && c.roll(about, 100) < percent
 }
 
-// linger sleeps for a random duration. It chooses from only three values so that many events coincide.
-func (c *chaosTest) linger(about string, most time.Duration) {
+// randomSleep sleeps for a random duration. It chooses from only three values so that many events coincide.
+func (c *chaosTest) randomSleep(about string, most time.Duration) {
 	if n := c.roll(about, 3); n > 0 { // Under synctest, zero-duration timers can crash the race detector.
 		<-time.After(most / 2 * time.Duration(n))
 	}
@@ -93,7 +93,7 @@ func (c *chaosTest) send(n int, tenant string, groups int) {
 	}
 }
 
-func (c *chaosTest) blow() {
+func (c *chaosTest) run() {
 	p := c.start()
 	for range 20 {
 		size := []int{0, 0, 1, 1, 5, 15, 15, 150}[c.roll("size", 8)]
@@ -104,7 +104,7 @@ func (c *chaosTest) blow() {
 		if c.chance("pause", 10) {
 			p.Pause()
 		}
-		c.linger("weather", 2*time.Minute)
+		c.randomSleep("weather", 2*time.Minute)
 		if h := p.Health(); h.Stalled != nil || h.Parked > h.InFlight || h.InFlight > 3*p.Config().Workers+10+2000 {
 			c.t.Errorf("the worker is stalled or holds too many messages: %+v", h)
 		}
@@ -113,7 +113,7 @@ func (c *chaosTest) blow() {
 			p = c.start()
 		}
 	}
-	c.baseline.Store(true)
+	c.noFaults.Store(true)
 	c.brokerDown.Store(false)
 	c.storeDown.Store(false)
 	c.providerDown.Store(false)
@@ -223,7 +223,7 @@ func (tk *task) wantUnsettled() {
 
 func (tk *task) Run() (how queue.Settlement) {
 	tk.wantUnsettled()
-	tk.s.linger(tk.Key, time.Second)
+	tk.s.randomSleep(tk.Key, time.Second)
 	if tk.s.storeDown.Load() || tk.s.chance(tk.Key, 2) {
 		how, _ = tk.ReportStoreFailure(errChaos)
 		return how
@@ -288,7 +288,7 @@ func (tk *task) decide() queue.Settlement {
 	case s.providerDown.Load() && s.chance(tk.Key, 10):
 		tk.ReportUnknownOutcome()
 		return tk.backOff()
-	case s.providerDown.Load() || s.chance(tk.Key, 5) || tk.Scope.Tenant == "bad" && !s.baseline.Load():
+	case s.providerDown.Load() || s.chance(tk.Key, 5) || tk.Scope.Tenant == "bad" && !s.noFaults.Load():
 		delay := time.Duration(s.roll(tk.Key, 10)/9) * 10 * time.Minute
 		return tk.ReportProviderUnavailable(errChaos, delay, s.chance(tk.Key, 10))
 	case s.chance(tk.Key, 5):
@@ -334,7 +334,7 @@ func (c *chaosTest) Receive(ctx context.Context, limit int) ([]*queue.Message, e
 			return nil, errChaos
 		}
 		if msgs := c.take(min(limit, 10)); len(msgs) > 0 {
-			c.linger("response", time.Second)
+			c.randomSleep("response", time.Second)
 			return msgs, nil
 		}
 		backoff.Sleep(ctx, 10*time.Second)
@@ -378,7 +378,7 @@ func (c *chaosTest) Settle(_ context.Context, m *queue.Message, d queue.Settleme
 }
 
 func (c *chaosTest) call(name string, m *queue.Message, f func(*entry)) error {
-	c.linger(name+m.ID, time.Second)
+	c.randomSleep(name+m.ID, time.Second)
 	c.mayCrash(name+m.ID, false)
 	if c.brokerDown.Load() || c.chance(name+m.ID, 5) {
 		return errChaos

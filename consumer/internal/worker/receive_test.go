@@ -22,7 +22,7 @@ import (
 // If Receive keeps failing immediately, the worker backs off instead of spinning, limits its logging, reports the error
 // in Health, and recovers once the error clears.
 // Reported elsewhere: a missing queue made the poller spin. https://github.com/bbc/sqs-consumer/issues/273
-func TestReceiveThatFailsAtOnce(t *testing.T) {
+func TestWorkerBacksOffWhenReceiveFailsImmediately(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		err  error
@@ -96,7 +96,7 @@ func TestReceiveBackoffIsReset(t *testing.T) {
 
 // Receive blocks on an empty queue, so the absence of errors is the only sign of health. The worker is ready
 // immediately, and becomes ready again some time after an error.
-func TestHealthOnAnEmptyQueue(t *testing.T) {
+func TestWorkerBecomesReadyOnEmptyQueue(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		r.Queue.Faults.Receive = func(call int) error {
 			if call == 1 {
@@ -125,23 +125,23 @@ func TestHealthOnAnEmptyQueue(t *testing.T) {
 	})
 }
 
-// polling is a source that reports when its broker last responded.
-type polling struct {
+// lastPollSource is a source that reports when its broker last responded.
+type lastPollSource struct {
 	*fakeQueue
 
 	at func() time.Time
 }
 
-func (p polling) Describe() queue.Capabilities {
+func (p lastPollSource) Describe() queue.Capabilities {
 	t := p.fakeQueue.Describe()
 	t.LastPoll = p.at
 	return t
 }
 
-func TestHealthOfAPoller(t *testing.T) {
+func TestWorkerIsNotReadyAfterReceiveErrorUntilBrokerResponds(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		var last time.Time
-		r.Source = polling{r.Queue, func() time.Time { return last }}
+		r.Source = lastPollSource{r.Queue, func() time.Time { return last }}
 		r.Queue.Faults.Receive = func(call int) error {
 			if call == 1 {
 				return errBroken
@@ -162,7 +162,7 @@ func TestHealthOfAPoller(t *testing.T) {
 }
 
 // A failed ack is not a handler failure. The message is redelivered, and its result is replayed from the record.
-func TestAckFailureIsNoHandlerFailure(t *testing.T) {
+func TestAckFailureDoesNotCountAsHandlerFailure(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		r.Queue.Faults.Ack = func(m *queue.Message) error {
 			if m.ReceiveCount == 1 {
@@ -192,7 +192,7 @@ func TestAckFailureIsNoHandlerFailure(t *testing.T) {
 
 // A worker with default settings holds only a few messages at a time, even if the queue contains 100,000.
 // Reported elsewhere: a worker loaded the whole queue. https://github.com/AlexeyBogdan95/SqsPoller/issues/49
-func TestWhatIsHeldIsBounded(t *testing.T) {
+func TestNumberOfHeldMessagesIsBounded(t *testing.T) {
 	basetest.SkipIfShort(t)
 	inCostlyBubble(t, func(t *testing.T, r *harness) {
 		body := []byte(`{"amount":1,"pad":"` + strings.Repeat("x", 200<<10) + `"}`) // shared by all messages
@@ -226,8 +226,8 @@ func TestWhatIsHeldIsBounded(t *testing.T) {
 	})
 }
 
-// careless violates the Source contract: it can return an empty batch with no error, or more messages than requested.
-type careless struct {
+// misbehavingSource violates the Source contract: it can return an empty batch with no error, or more messages than requested.
+type misbehavingSource struct {
 	*fakeQueue
 
 	empty atomic.Bool
@@ -235,7 +235,7 @@ type careless struct {
 	calls atomic.Int32
 }
 
-func (c *careless) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+func (c *misbehavingSource) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	c.calls.Add(1)
 	if c.empty.Load() {
 		return nil, ctx.Err()
@@ -243,9 +243,9 @@ func (c *careless) Receive(ctx context.Context, limit int) ([]*queue.Message, er
 	return c.fakeQueue.Receive(ctx, limit+c.more)
 }
 
-func TestCarelessSource(t *testing.T) {
+func TestWorkerToleratesEmptyAndOversizedBatches(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
-		src := &careless{fakeQueue: h.Queue, more: 100}
+		src := &misbehavingSource{fakeQueue: h.Queue, more: 100}
 		src.empty.Store(true)
 		h.Source = src
 		w := h.StartWorker()
@@ -281,7 +281,7 @@ func TestBusyWorkerReceivesInBatches(t *testing.T) {
 }
 
 // A panic in a source fails only that call. The process keeps running, and each message takes effect once.
-func TestSourceThatPanics(t *testing.T) {
+func TestSourcePanicFailsOnlyThatCall(t *testing.T) {
 	for _, call := range []string{"receive", "ack", "nack", "extend", "dead-letter", "close"} {
 		t.Run(call, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, h *harness) {
@@ -334,18 +334,18 @@ func TestSourceThatPanics(t *testing.T) {
 	}
 }
 
-// nils is a source that includes a nil message in every batch.
-type nils struct{ *fakeQueue }
+// nilMessageSource is a source that includes a nil message in every batch.
+type nilMessageSource struct{ *fakeQueue }
 
-func (n nils) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
+func (n nilMessageSource) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {
 	msgs, err := n.fakeQueue.Receive(ctx, limit)
 	return slices.Insert(msgs, 0, nil), err
 }
 
-func TestSourceThatHandsOutNothing(t *testing.T) {
+func TestNilMessageFromSourceIsLoggedAndIgnored(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var log basetest.SyncBuffer
-		h.Source, h.Config.Logger = nils{h.Queue}, slog.New(slog.NewTextHandler(&log, nil))
+		h.Source, h.Config.Logger = nilMessageSource{h.Queue}, slog.New(slog.NewTextHandler(&log, nil))
 		h.Queue.Send(message("k", `{"amount":1}`))
 		h.RunWorkerFor(time.Minute)
 		if !strings.Contains(log.String(), "a nil message") {
@@ -356,25 +356,25 @@ func TestSourceThatHandsOutNothing(t *testing.T) {
 	})
 }
 
-// prefetching is a source that returns one message per call and always reports another poll in flight.
-type prefetching struct{ *fakeQueue }
+// prefetchingSource is a source that returns one message per call and always reports another poll in flight.
+type prefetchingSource struct{ *fakeQueue }
 
-func (p prefetching) Describe() queue.Capabilities {
+func (p prefetchingSource) Describe() queue.Capabilities {
 	caps := p.fakeQueue.Describe()
 	caps.Prefetching = func() int { return 1 }
 	return caps
 }
 
-func (p prefetching) Receive(ctx context.Context, _ int) ([]*queue.Message, error) {
+func (p prefetchingSource) Receive(ctx context.Context, _ int) ([]*queue.Message, error) {
 	return p.fakeQueue.Receive(ctx, 1)
 }
 
 // If a poll is already in flight, waiting for room for a larger batch saves no request. It also risks having the source
 // requeue the messages because the worker did not collect them.
-func TestPollsUnderWayAreCollectedAtOnce(t *testing.T) {
+func TestInFlightPollsAreCollectedImmediately(t *testing.T) {
 	onSharedQueue(t, func(t *testing.T, h *harness) {
 		const workers = 8
-		h.Source = prefetching{h.Queue}
+		h.Source = prefetchingSource{h.Queue}
 		h.Config.Workers = workers
 		h.Handle = workertest.SlowHandler(5 * time.Second)
 		for i := range workers {

@@ -28,7 +28,7 @@ func (d *Delivery) ReportFailure() { d.failedAt = cmp.Or(d.failedAt, time.Now())
 
 // IsTooOldToWait reports whether FitToRetention would turn a nack into a dead letter.
 func (d *Delivery) IsTooOldToWait() bool {
-	return d.retention().IsEnding(time.Now()) && !d.w.hasRetryTopic() && d.HasDeadLetterQueue()
+	return d.retention().IsPastDeadline(time.Now()) && !d.w.hasRetryTopic() && d.HasDeadLetterQueue()
 }
 
 // HasDeadLetterQueue reports whether the source has a dead-letter queue to move the message to.
@@ -52,7 +52,7 @@ func (d *Delivery) FitToRetention(s queue.Settlement) queue.Settlement {
 	retention, now := d.retention(), time.Now()
 	s.Delay = retention.Limit(s.Delay, now)
 	s.FailingSince = retention.FailingSince
-	if retention.IsEnding(now) && d.w.hasRetryTopic() {
+	if retention.IsPastDeadline(now) && d.w.hasRetryTopic() {
 		s.KeepOrder = false
 		s.Delay = max(s.Delay, d.w.caps.RetryTopicAfter+time.Second)
 	}
@@ -63,7 +63,7 @@ func (d *Delivery) FitToRetention(s queue.Settlement) queue.Settlement {
 // Otherwise it arms the timer for when that will be the case.
 func (w *Worker) endHoldIfOldLocked(d *Delivery, now time.Time) {
 	retention, e := d.retention(), &d.entry
-	if retention.IsYoung(now.Add(monitorInterval)) { // The next tick is soon enough.
+	if retention.IsInFirstHalf(now.Add(monitorInterval)) { // The next tick is soon enough.
 		return
 	}
 	if e.State() != sched.Delayed && !w.scheduler.IsThrottled(e) && !w.gate.isBlocked() { // Only needs a free slot.

@@ -44,7 +44,7 @@ func (l *nackLog) all(t *testing.T) []queue.Settlement {
 	return l.nacks
 }
 
-func TestStopKeepsTheRestOfARetryAfter(t *testing.T) {
+func TestShutdownNacksWithRemainingRetryAfterDelay(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		log := h.logNacks(h.Queue)
 		h.respondWith("k", 0, dedupe.RetryAfter(errUnavailable, 10*time.Minute))
@@ -56,10 +56,10 @@ func TestStopKeepsTheRestOfARetryAfter(t *testing.T) {
 	})
 }
 
-func TestStopDelaysAnInterruptedMessageThatHasNoReceiveToSpare(t *testing.T) {
+func TestShutdownDelaysInterruptedMessageNearReceiveLimit(t *testing.T) {
 	for limit, wantsDelay := range map[int]bool{5: true, 100: false} {
 		onSharedQueue(t, func(t *testing.T, h *harness) {
-			log := h.logNacks(shared{h.Queue, limit})
+			log := h.logNacks(sharedQueue{h.Queue, limit})
 			h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 				return "", wait(ctx, time.Hour)
 			}
@@ -75,7 +75,7 @@ func TestStopDelaysAnInterruptedMessageThatHasNoReceiveToSpare(t *testing.T) {
 
 // An exclusive source with no receive limit keeps nacked messages in memory. Redelivery is free, so there is no reason
 // for a long delay.
-func TestOverflowKeepsItsOrderAndReturnsSoonIfThatIsFree(t *testing.T) {
+func TestOverflowOnExclusiveQueueIsNackedInOrderWithShortDelay(t *testing.T) {
 	onExclusiveQueue(t, func(t *testing.T, h *harness) {
 		log := h.logNacks(h.Queue)
 		h.Config.Tenant = consumer.TenantAttribute("Tenant")
@@ -91,7 +91,7 @@ func TestOverflowKeepsItsOrderAndReturnsSoonIfThatIsFree(t *testing.T) {
 	})
 }
 
-func TestProviderErrLastsWhileAnyTenantIsUnavailable(t *testing.T) {
+func TestProviderErrIsSetWhileAnyTenantIsUnavailable(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Config.Tenant = consumer.TenantAttribute("Tenant")
 		h.StartProviderOutage(2 * time.Minute)
@@ -121,9 +121,9 @@ func TestProviderErrLastsWhileAnyTenantIsUnavailable(t *testing.T) {
 
 // A client keeps resending the same request while the provider is unavailable. The duplicates share a lane, so they
 // cannot be evicted individually when the parked pool overflows.
-func TestCopiesOfOneUnavailableKeyDoNotStopTheWorker(t *testing.T) {
+func TestDuplicatesOfUnavailableKeyDoNotBlockWorker(t *testing.T) {
 	onSharedQueue(t, func(t *testing.T, h *harness) {
-		h.Source = shared{h.Queue, 100}
+		h.Source = sharedQueue{h.Queue, 100}
 		h.StartProviderOutage(0)
 		h.sendLarge("bad", 60)
 		for _, e := range h.Queue.Entries {
@@ -135,10 +135,10 @@ func TestCopiesOfOneUnavailableKeyDoNotStopTheWorker(t *testing.T) {
 	})
 }
 
-func TestStopAfterALongOutageHidesNoGroupForLong(t *testing.T) {
+func TestShutdownAfterLongOutageNacksGroupWithShortDelay(t *testing.T) {
 	for _, headRuns := range []bool{false, true} {
 		onSharedQueue(t, func(t *testing.T, h *harness) {
-			log := h.logNacks(shared{h.Queue, 100})
+			log := h.logNacks(sharedQueue{h.Queue, 100})
 			h.Queue.Visibility = time.Hour
 			back := time.Now().Add(2 * time.Hour)
 			h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {

@@ -40,7 +40,7 @@ func (h *harness) wantProbes(w *workertest.RunningWorker, state string) {
 	}
 }
 
-func TestSlowedWorkerSaysSoAndStaysLive(t *testing.T) {
+func TestThrottledWorkerReportsSlowdownAndStaysLive(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		var log basetest.SyncBuffer
 		r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
@@ -69,7 +69,7 @@ func TestSlowedWorkerSaysSoAndStaysLive(t *testing.T) {
 	})
 }
 
-func TestSlowdownEndsAfterAQuietTime(t *testing.T) {
+func TestSlowdownEndsAfterIdlePeriod(t *testing.T) {
 	inBubble(t, func(_ *testing.T, h *harness) {
 		h.loseResponses(time.Minute)
 		h.SendMany("k", 5)
@@ -82,7 +82,7 @@ func TestSlowdownEndsAfterAQuietTime(t *testing.T) {
 	})
 }
 
-func TestNoSlowdownUnderLookup(t *testing.T) {
+func TestUnknownOutcomesDoNotThrottleWorkerWithLookup(t *testing.T) {
 	inBubble(t, func(_ *testing.T, h *harness) {
 		h.loseResponses(time.Minute)
 		h.UseLookup(workertest.FixedLookup(true, nil))
@@ -95,7 +95,7 @@ func TestNoSlowdownUnderLookup(t *testing.T) {
 	})
 }
 
-func TestNoSlowdownInABatch(t *testing.T) {
+func TestUnknownOutcomesDoNotThrottleHandleBatch(t *testing.T) {
 	onSharedQueue(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 1
 		h.loseResponses(time.Minute)
@@ -109,7 +109,7 @@ func TestNoSlowdownInABatch(t *testing.T) {
 	})
 }
 
-func TestNoSlowdownFromARebalance(t *testing.T) {
+func TestUnknownOutcomesFromRebalanceDoNotThrottleWorker(t *testing.T) {
 	onExclusiveQueue(t, func(_ *testing.T, h *harness) {
 		revoked := make(chan struct{})
 		h.Source = workertest.RevokingSource{Queue: h.Queue, Revoked: revoked}

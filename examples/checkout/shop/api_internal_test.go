@@ -17,10 +17,10 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// crashing simulates an API server that crashes after claiming a key: it stores the claim but never the outcome.
-type crashing struct{ store.Store }
+// crashingStore simulates an API server that crashes after claiming a key: it stores the claim but never the outcome.
+type crashingStore struct{ store.Store }
 
-func (c crashing) CompareAndSwap(
+func (c crashingStore) CompareAndSwap(
 	ctx context.Context, key store.Key, e store.Precondition, next store.Record,
 ) (store.Record, error) {
 	if next.State != store.StateInProgress {
@@ -30,7 +30,7 @@ func (c crashing) CompareAndSwap(
 }
 
 // The API has no reconciler, so an unknown outcome would leave the order pending forever.
-func TestOrderIsRejectedAfterACrashOfTheAPI(t *testing.T) {
+func TestInvalidOrderIsStillRejectedAfterAPICrash(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, records := Shop{Customer: func(*http.Request) string { return "ann" }}, memstore.New()
@@ -45,7 +45,7 @@ func TestOrderIsRejectedAfterACrashOfTheAPI(t *testing.T) {
 			mux.ServeHTTP(w, r)
 			return w.Body.String()
 		}
-		order(crashing{records})
+		order(crashingStore{records})
 		rec, err := records.Load(t.Context(), store.Key{Tenant: "ann", Operation: operationAccept, ID: "order-1"})
 		if err != nil || rec.State != store.StateInProgress {
 			t.Fatalf("after the crash: got %s and %v, want an in-progress record", rec.State, err)
@@ -59,7 +59,7 @@ func TestOrderIsRejectedAfterACrashOfTheAPI(t *testing.T) {
 
 // The page lets the customer order again only after "paid" or "failed", so neither status may be reported while the
 // outcome of the charge is uncertain.
-func TestStatusSaysFailedOnlyIfNothingWasCharged(t *testing.T) {
+func TestStatusIsFailedOnlyIfNothingWasCharged(t *testing.T) {
 	t.Parallel()
 	s := Shop{Customer: func(*http.Request) string { return "ann" }}
 	records := memstore.New()

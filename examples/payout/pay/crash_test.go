@@ -60,7 +60,7 @@ func TestEveryCrashOrdersOneTransfer(t *testing.T) {
 	})
 }
 
-func TestNoCrashCompletesADeclinedOrder(t *testing.T) {
+func TestDeclinedOrderNeverCompletesAfterACrash(t *testing.T) {
 	t.Parallel()
 	order := pay.Order{PayoutID: "p-17", Try: 1, Account: "closed", Cents: 1200}
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {

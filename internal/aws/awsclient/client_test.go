@@ -16,15 +16,15 @@ func (s *spy) Do(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}, nil
 }
 
-type rich struct{ *bytes.Reader }
+type closableReader struct{ *bytes.Reader }
 
-func (rich) Close() error { return nil }
+func (closableReader) Close() error { return nil }
 
-func TestTheTransportGetsTheWholeBodyInACopyOfTheRequest(t *testing.T) {
+func TestDoSendsFullBodyWithoutModifyingRequest(t *testing.T) {
 	t.Parallel()
 	s := &spy{}
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost,
-		"http://127.0.0.1/", rich{bytes.NewReader([]byte("body"))})
+		"http://127.0.0.1/", closableReader{bytes.NewReader([]byte("body"))})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,12 +37,12 @@ func TestTheTransportGetsTheWholeBodyInACopyOfTheRequest(t *testing.T) {
 	if got, err := io.ReadAll(s.body); err != nil || string(got) != "body" {
 		t.Errorf("got %q, %v, want the whole body", got, err)
 	}
-	if _, ok := req.Body.(rich); !ok {
+	if _, ok := req.Body.(closableReader); !ok {
 		t.Errorf("the caller's request was changed")
 	}
 }
 
-func TestWrappingTwiceIsWrappingOnce(t *testing.T) {
+func TestNewBufferingHTTPClientIsIdempotent(t *testing.T) {
 	t.Parallel()
 	once := awsclient.NewBufferingHTTPClient(&spy{})
 	if twice := awsclient.NewBufferingHTTPClient(once); twice != once {

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
 )
 
-func TestOnceTriesAgainUntilItSucceeds(t *testing.T) {
+func TestLazyConnectorRetriesUntilItSucceeds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		calls, failure := 0, errors.New("no credentials")

@@ -13,13 +13,13 @@ import (
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
 )
 
-// counting is a net.Conn that counts calls to Write.
-type counting struct {
+// countingConn is a net.Conn that counts calls to Write.
+type countingConn struct {
 	net.Conn
 	writes *atomic.Int32
 }
 
-func (c counting) Write(b []byte) (int, error) {
+func (c countingConn) Write(b []byte) (int, error) {
 	c.writes.Add(1)
 	return c.Conn.Write(b)
 }
@@ -36,14 +36,14 @@ func (b *trackedBody) Close() error {
 }
 
 // The headers and body of a small request are sent in one write, even if net/http does not recognize the body's type.
-func TestASmallRequestIsSentAtOnce(t *testing.T) {
+func TestSmallRequestIsSentInOneWrite(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	t.Cleanup(server.Close)
 	var writes atomic.Int32
 	transport := &http.Transport{DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
-		return counting{conn, &writes}, err
+		return countingConn{conn, &writes}, err
 	}}
 	t.Cleanup(transport.CloseIdleConnections)
 	body := &trackedBody{Reader: strings.NewReader("request")}

@@ -11,21 +11,21 @@ import (
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
 )
 
-type responding struct{ body io.Reader }
+type stubHTTPClient struct{ body io.Reader }
 
-func (r responding) Do(*http.Request) (*http.Response, error) {
+func (r stubHTTPClient) Do(*http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, ContentLength: 40, Body: io.NopCloser(r.body)}, nil
 }
 
 // A truncated response body must make Do fail. Otherwise the SDK would report a decoding error, which it never retries.
-func TestHalfAResponseIsNone(t *testing.T) {
+func TestTruncatedResponseFailsTheRequest(t *testing.T) {
 	t.Parallel()
 	get := func(body io.Reader) (*http.Response, error) {
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://127.0.0.1/", http.NoBody)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return awsclient.NewBufferingHTTPClient(responding{body}).Do(req)
+		return awsclient.NewBufferingHTTPClient(stubHTTPClient{body}).Do(req)
 	}
 	cut := io.MultiReader(strings.NewReader("half an answ"), iotest.ErrReader(io.ErrUnexpectedEOF))
 	resp, err := get(cut)

@@ -11,7 +11,7 @@ import (
 )
 
 // The attribute names are hard-coded here because they are stored in queues and must not change.
-func TestExplanationHasItsNamesAndOrder(t *testing.T) {
+func TestAttributeNamesAndOrderAreStable(t *testing.T) {
 	t.Parallel()
 	fits := strings.Repeat("x", 499)
 	got := dlqmeta.AttributesFor(queue.Settlement{
@@ -32,7 +32,7 @@ func TestExplanationHasItsNamesAndOrder(t *testing.T) {
 	}
 }
 
-func TestNoTimeMakesAMessageYounger(t *testing.T) {
+func TestParseAttributeKeepsEarliestSentTime(t *testing.T) {
 	t.Parallel()
 	var m dlqmeta.EarlierCopyAttributes
 	for _, c := range []struct {

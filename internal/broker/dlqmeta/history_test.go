@@ -8,7 +8,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestCompletedStepsAreListedClearlyAndBriefly(t *testing.T) {
+func TestCompletedStepsAreQuotedAndTruncated(t *testing.T) {
 	t.Parallel()
 	long := "pay/" + strings.Repeat("x", 128)
 	for want, steps := range map[string][]string{

@@ -11,7 +11,7 @@ import (
 
 // If the identity attribute were too long or contained invalid characters, the broker would reject the whole dead
 // letter.
-func TestEveryKeyGivesShortAndAcceptableText(t *testing.T) {
+func TestEncodedIdentityIsShortAndValidForSQS(t *testing.T) {
 	t.Parallel()
 	long, scope := strings.Repeat("<", 100_000), strings.Repeat("<", store.MaxScopeLength)
 	for _, key := range []store.Key{
@@ -30,7 +30,7 @@ func TestEveryKeyGivesShortAndAcceptableText(t *testing.T) {
 	}
 }
 
-func TestOnlyTheOwnerHashMatchesADeadLetter(t *testing.T) {
+func TestMatchesLastRunRequiresSameNonEmptyOwner(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		sealed, owner string

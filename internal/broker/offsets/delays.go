@@ -19,8 +19,8 @@ func (ds RecordDelays) Add(offset int64, due time.Time) RecordDelays {
 	return append(ds, delayedRange{offset, offset, due.Add(time.Second - 1).Unix()})
 }
 
-// DropEnded removes the delays that have expired or whose offsets are below base, the offset to commit.
-func (ds RecordDelays) DropEnded(base int64, now time.Time) RecordDelays {
+// DropExpired removes the delays that have expired or whose offsets are below base, the offset to commit.
+func (ds RecordDelays) DropExpired(base int64, now time.Time) RecordDelays {
 	return slices.DeleteFunc(ds, func(d delayedRange) bool { return d.last < base || d.due <= now.Unix() })
 }
 

@@ -7,7 +7,7 @@ import (
 	"github.com/claimonce/claimonce/internal/broker/offsets"
 )
 
-func TestDelaysFitAndNeverEndEarly(t *testing.T) {
+func TestDelaysFitInMetadataAndNeverExpireEarly(t *testing.T) {
 	t.Parallel()
 	const base = 1 << 40
 	topic := [16]byte{1}
@@ -33,7 +33,7 @@ func TestDelaysFitAndNeverEndEarly(t *testing.T) {
 		if moved != nil || recreated != nil {
 			t.Error("got delays for another offset or topic, want none")
 		}
-		if left := got.DropEnded(base, due(0).Add(time.Hour)); len(left) > 0 {
+		if left := got.DropExpired(base, due(0).Add(time.Hour)); len(left) > 0 {
 			t.Errorf("got %d delays after an hour, want none", len(left))
 		}
 	}

@@ -5,19 +5,19 @@ import "testing"
 // A partitionLog models the true state of a partition's records, independent of which consumer owns the partition.
 type partitionLog struct {
 	epoch   int32
-	records map[int64]*truth
+	records map[int64]*recordState
 }
 
-type truth struct {
+type recordState struct {
 	epoch      int32
 	gone, done bool
 	forwarded  bool // copied to another topic, and included in the metadata of every commit since
 }
 
-func (l *partitionLog) at(offset int64) *truth {
+func (l *partitionLog) at(offset int64) *recordState {
 	r, ok := l.records[offset]
 	if !ok {
-		r = &truth{epoch: l.epoch}
+		r = &recordState{epoch: l.epoch}
 		l.records[offset] = r
 	}
 	return r
@@ -94,7 +94,7 @@ func FuzzHandOver(f *testing.F) {
 		if len(script) > 500 || limit < 0 || limit > 5000 {
 			t.Skip()
 		}
-		o := &owner{t: t, log: &partitionLog{records: map[int64]*truth{}}}
+		o := &owner{t: t, log: &partitionLog{records: map[int64]*recordState{}}}
 		o.own(1000, nil)
 		for _, b := range script {
 			switch n := int(b >> 2); b & 3 {
@@ -121,7 +121,7 @@ func FuzzHandOver(f *testing.F) {
 					}
 				}
 				if n > 0 {
-					o.log.lose(base+int64(n), o.next)
+					o.log.replaceTail(base+int64(n), o.next)
 				}
 				o.own(base, restored)
 			}
@@ -135,8 +135,8 @@ func FuzzHandOver(f *testing.F) {
 	})
 }
 
-// lose simulates log truncation by replacing the records in [from, end) with new ones from the next leader epoch.
-func (l *partitionLog) lose(from, end int64) {
+// replaceTail simulates log truncation by replacing the records in [from, end) with new ones from the next leader epoch.
+func (l *partitionLog) replaceTail(from, end int64) {
 	l.epoch++
 	for ; from < end; from++ {
 		r := l.at(from)

@@ -125,7 +125,7 @@ func handOver(t *testing.T, tr *Tracker, delays RecordDelays) *Tracker {
 	return New(tr.base, m)
 }
 
-func TestMapHoldsAThousandScatteredOpenRecordsOrADenseStretch(t *testing.T) {
+func TestMetadataFitsScatteredOrDenseUnfinishedRecords(t *testing.T) {
 	t.Parallel()
 	for seed := range basetest.Seeds(t, 20) {
 		rnd := rand.New(rand.NewPCG(seed, 2))
@@ -143,7 +143,7 @@ func TestMapHoldsAThousandScatteredOpenRecordsOrADenseStretch(t *testing.T) {
 	}
 }
 
-func TestCopiedRecordsAndLongRunsOutliveManyOwners(t *testing.T) {
+func TestForwardedRecordsAndLongDoneRangesSurviveRebalances(t *testing.T) {
 	t.Parallel()
 	const scattered, end = 150_000, 160_000
 	forwarded := func(offset int64) bool { return offset < scattered && offset%900 == 7 }
@@ -168,7 +168,7 @@ func TestCopiedRecordsAndLongRunsOutliveManyOwners(t *testing.T) {
 	}
 }
 
-func TestMergeKeepsTheCopiedRecordsOfALaterLeader(t *testing.T) {
+func TestMergeKeepsForwardedRecordsFromLaterEpoch(t *testing.T) {
 	t.Parallel()
 	before := New(0, nil)
 	readAll(before, 2)
@@ -183,7 +183,7 @@ func TestMergeKeepsTheCopiedRecordsOfALaterLeader(t *testing.T) {
 	}
 }
 
-func TestForgetKeepsTheRestOfTheMap(t *testing.T) {
+func TestUnmarkDoneLeavesOtherOffsetsDone(t *testing.T) {
 	t.Parallel()
 	tr := New(0, &DoneOffsets{Epoch: 1, done: rangeSet{newDoneRange(1, 9, true)}})
 	tr.UnmarkDone(4)
@@ -194,7 +194,7 @@ func TestForgetKeepsTheRestOfTheMap(t *testing.T) {
 
 // A new leader may reuse the offset of a lost record, so an offset that was marked done in an earlier leader epoch must
 // not be skipped.
-func TestAMapSaysNothingOfALaterEpoch(t *testing.T) {
+func TestDoneOffsetsDoNotApplyToLaterEpoch(t *testing.T) {
 	t.Parallel()
 	tr := New(10, nil)
 	for offset := int64(10); offset < 20; offset++ {
@@ -212,7 +212,7 @@ func TestAMapSaysNothingOfALaterEpoch(t *testing.T) {
 
 // A consumer that owns the partition only briefly, and reads just its first few records, must still pass on all the
 // done offsets that it inherited from the previous owner.
-func TestAMapOutlivesAShortOwner(t *testing.T) {
+func TestDoneOffsetsSurviveBriefAssignment(t *testing.T) {
 	t.Parallel()
 	const n = 5000
 	long := New(0, nil)
@@ -286,7 +286,7 @@ func TestForeignMetadataIsIgnored(t *testing.T) {
 }
 
 // Merging two snapshots of a partition yields the union of their done offsets.
-func TestMerge(t *testing.T) {
+func TestMergeReturnsUnionOfDoneOffsets(t *testing.T) {
 	t.Parallel()
 	a, b := New(10, nil), New(12, nil)
 	for offset := int64(10); offset < 90; offset++ {

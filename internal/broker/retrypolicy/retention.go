@@ -25,9 +25,9 @@ type Retention struct {
 // minRetryTime is the minimum time that a failing record is retried before retention forces it out of its topic.
 const minRetryTime = 15 * time.Minute
 
-// IsYoung reports whether the message may wait until t for any reason, which is the case during the first half of its
+// IsInFirstHalf reports whether the message may wait until t for any reason, which is the case during the first half of its
 // retention period.
-func (r Retention) IsYoung(t time.Time) bool { return r.Period == 0 || t.Before(r.half()) }
+func (r Retention) IsInFirstHalf(t time.Time) bool { return r.Period == 0 || t.Before(r.half()) }
 
 // IsAlmostOver reports whether the message is in the final minutes of its retention period.
 func (r Retention) IsAlmostOver(now time.Time) bool {
@@ -49,8 +49,8 @@ func (r Retention) Deadline() (deadline time.Time, ok bool) {
 	return r.lastMinutes(), true
 }
 
-// IsEnding reports whether the Deadline has been reached.
-func (r Retention) IsEnding(now time.Time) bool {
+// IsPastDeadline reports whether the Deadline has been reached.
+func (r Retention) IsPastDeadline(now time.Time) bool {
 	deadline, ok := r.Deadline()
 	return ok && !now.Before(deadline)
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/claimonce/claimonce/internal/broker/retrypolicy"
 )
 
-func TestRetentionLimitsAWaitOfTwelveHours(t *testing.T) {
+func TestRetentionCapsLongDelay(t *testing.T) {
 	t.Parallel()
 	const minute, hour, healthy = time.Minute, time.Hour, -1
 	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -37,13 +37,13 @@ func TestRetentionLimitsAWaitOfTwelveHours(t *testing.T) {
 			r.FailingSince = start.Add(c.failedAtAge)
 		}
 		now := start.Add(c.age)
-		if got, ending := r.Limit(12*hour, now), r.IsEnding(now); got != c.want || ending != c.ending {
+		if got, ending := r.Limit(12*hour, now), r.IsPastDeadline(now); got != c.want || ending != c.ending {
 			t.Errorf("%s: got %v and ending %t, want %v and %t", name, got, ending, c.want, c.ending)
 		}
 	}
 }
 
-func TestDeniedDeadLetterReturnsAtOnceIfTimeIsShort(t *testing.T) {
+func TestDelayUntilMovedIsZeroNearEndOfRetention(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	r := retrypolicy.Retention{Start: now, Period: time.Minute, Visibility: time.Minute}

@@ -13,7 +13,7 @@ func of(used, limit int) retrypolicy.ReceiveBudget {
 	return retrypolicy.ReceiveBudget{Used: used, Limit: limit}
 }
 
-func TestDelays(t *testing.T) {
+func TestDelaysStayWithinExpectedBounds(t *testing.T) {
 	t.Parallel()
 	backoff := retrypolicy.Backoff{Initial: second, Max: 10 * minute}
 	for name, c := range map[string]struct{ got, minDelay, maxDelay time.Duration }{
@@ -75,7 +75,7 @@ func TestLastFourWaitsAreStretched(t *testing.T) {
 }
 
 // Both docs/lambda.md and guarantee F2 in package sched (outages cause no dead letters) rely on these total delays.
-func TestReceivesOutlastAnOutage(t *testing.T) {
+func TestReceiveBudgetCoversLongOutage(t *testing.T) {
 	t.Parallel()
 	for limit, want := range map[int]time.Duration{5: 71 * minute, 100: 24 * hour} {
 		var sum time.Duration
@@ -88,7 +88,7 @@ func TestReceivesOutlastAnOutage(t *testing.T) {
 	}
 }
 
-func TestLastFourReceivesAreKept(t *testing.T) {
+func TestNearLimitCoversLastFourReceives(t *testing.T) {
 	t.Parallel()
 	for r, want := range map[retrypolicy.ReceiveBudget]bool{
 		of(1, 5): false, of(2, 5): true, of(96, 100): false, of(97, 100): true, of(0, 4): true, of(500, 0): false,

@@ -30,7 +30,7 @@ func inUTF16(order binary.AppendByteOrder, text string) string {
 	return string(encoded)
 }
 
-func TestReadsWhatBanksAndSpreadsheetsWrite(t *testing.T) {
+func TestReadAcceptsBankAndSpreadsheetFormats(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ text, want string }{
 		"commas":                     {"ref,id\na,1\nb,2", "2:a/1 3:b/2"},
@@ -57,7 +57,7 @@ func TestReadsWhatBanksAndSpreadsheetsWrite(t *testing.T) {
 	}
 }
 
-func TestRejectsWhatItCannotRead(t *testing.T) {
+func TestReadRejectsMalformedInput(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"":                              "no header",
@@ -78,7 +78,7 @@ func TestRejectsWhatItCannotRead(t *testing.T) {
 	}
 }
 
-func TestABrokenDownloadIsNoShortTable(t *testing.T) {
+func TestReaderErrorIsNotTreatedAsEOF(t *testing.T) {
 	t.Parallel()
 	for _, rows := range []int{1, 100_000} {
 		text := strings.NewReader("ref,id\n" + strings.Repeat("a,1\n", rows))

@@ -8,7 +8,7 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/inheritedlog"
 )
 
-func TestTheDefaultLoggerServesUntilTheFirstTargetIsBound(t *testing.T) {
+func TestDefaultLoggerIsUsedUntilFirstSetTarget(t *testing.T) {
 	var standard, first, second strings.Builder
 	slog.SetDefault(slog.New(slog.NewTextHandler(&standard, nil)))
 	late := inheritedlog.New()

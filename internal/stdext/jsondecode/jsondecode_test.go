@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/internal/stdext/jsondecode"
 )
 
-func TestErrorsSayWhereAndQuoteNothing(t *testing.T) {
+func TestErrorsDescribeProblemWithoutQuotingBody(t *testing.T) {
 	t.Parallel()
 	type order struct {
 		Cards map[string]struct{ Cents int } `json:"cards"`
@@ -49,7 +49,7 @@ func wantDecoded[T any](t *testing.T, want error, bodies ...string) {
 	}
 }
 
-func TestObjectNeedsOneMemberThatFits(t *testing.T) {
+func TestObjectMustMatchAtLeastOneField(t *testing.T) {
 	t.Parallel()
 	type refund struct {
 		*Money
@@ -82,7 +82,7 @@ func TestObjectNeedsOneMemberThatFits(t *testing.T) {
 	wantDecoded[lenient](t, nil, unfit...)
 }
 
-func TestFittingBodyAllocatesNoMoreThanUnmarshal(t *testing.T) {
+func TestDecodingValidBodyAllocatesNoMoreThanUnmarshal(t *testing.T) {
 	body, decode := []byte(`{"x":1,"cents":1}`), jsondecode.BodyDecodeFunc[Money]()
 	want := testing.AllocsPerRun(100, func() { _ = json.Unmarshal(body, new(Money)) })
 	if got := testing.AllocsPerRun(100, func() { _, _ = decode(body) }); got > want {

@@ -11,7 +11,7 @@ import (
 )
 
 // The test requires sh. The other shells are tested only if they are installed.
-func TestInstalledShellsPassEachWordOnUnchanged(t *testing.T) {
+func TestQuotedWordsRoundTripThroughInstalledShells(t *testing.T) {
 	t.Parallel()
 	words := hostileWords()
 	for _, shell := range []string{"sh", "bash", "zsh", "fish", "pwsh"} {

@@ -37,7 +37,7 @@ func TestWordIsBareQuotedOrEscaped(t *testing.T) {
 }
 
 // If these were unescaped, a customer could craft a key that makes an operator's command act on someone else's key.
-func TestArgumentThatOnlyLooksEscapedStaysAsItIs(t *testing.T) {
+func TestUnescapeIgnoresArgumentsThatOnlyLookEscaped(t *testing.T) {
 	t.Parallel()
 	for _, arg := range []string{"escaped:order-17", "escaped:ORDER=2317", "escaped:50%25", "escaped:=2", "escaped:"} {
 		if got := shellword.Unescape(arg); got != arg {

@@ -23,29 +23,29 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// A function simulates an instance of a Lambda function. Each method invokes it and returns the AWS calls that it made.
-type function struct {
+// A lambdaFunc simulates an instance of a Lambda function. Each method invokes it and returns the AWS calls that it made.
+type lambdaFunc struct {
 	*harness
 
 	name, url string
 	serve     func(context.Context, json.RawMessage) error
 }
 
-func (h *harness) function(name string, table dynamo.Config) function {
+func (h *harness) newLambdaFunc(name string, table dynamo.Config) lambdaFunc {
 	url := iamtest.CreateQueuesLikeTerraform(h.T, h.queues, name)
 	source, err := sqs.New(h.queues, url, sqs.Config{})
 	if err != nil {
 		h.Fatal(err)
 	}
 	find := func(context.Context, reconcile.Query) (string, bool, error) { return "re_1", true, nil }
-	return function{h, name, url, onlambda.SQS(consumer.Config{
+	return lambdaFunc{h, name, url, onlambda.SQS(consumer.Config{
 		Operation: "refund", Source: source, Store: h.store(table), Handler: consumer.JSON(refund),
 		Recovery: reconcile.Lookup(time.Minute, reconcile.Step("pay-back", find)),
 		Logger:   slog.New(slog.DiscardHandler),
 	})}
 }
 
-func (f function) invoke(event map[string]any) []awstest.Call {
+func (f lambdaFunc) invoke(event map[string]any) []awstest.Call {
 	payload, err := json.Marshal(event)
 	if err != nil {
 		f.Fatal(err)
@@ -57,11 +57,11 @@ func (f function) invoke(event map[string]any) []awstest.Call {
 	return f.server.Calls()
 }
 
-func (f function) reconcile() []awstest.Call {
+func (f lambdaFunc) reconcile() []awstest.Call {
 	return f.invoke(map[string]any{"detail-type": "Scheduled Event", "source": "aws.events"})
 }
 
-func (f function) deliver(keys ...string) []awstest.Call {
+func (f lambdaFunc) deliver(keys ...string) []awstest.Call {
 	f.send(f.url, keys...)
 	out, err := f.queues.ReceiveMessage(f.Context(), &awssqs.ReceiveMessageInput{
 		QueueUrl: &f.url, MaxNumberOfMessages: 10, MessageAttributeNames: []string{"All"},
@@ -84,14 +84,14 @@ func (f function) deliver(keys ...string) []awstest.Call {
 
 // The Terraform module attaches the worker policy to Lambda functions, so that policy must also cover their scheduled
 // reconciler runs.
-func TestPolicyOfAFunction(t *testing.T) {
-	inBubble(t, func(h *harness) {
+func TestWorkerPolicyMatchesLambdaCalls(t *testing.T) {
+	withHarness(t, func(h *harness) {
 		// Lambda's event source mapping calls ReceiveMessage using the function's execution role.
 		// https://docs.aws.amazon.com/lambda/latest/dg/services-sqs-configure.html
 		calls := []awstest.Call{{Service: "sqs", Operation: "ReceiveMessage", Body: []byte(`{"QueueUrl":"refunds"}`)}}
-		var f function
+		var f lambdaFunc
 		for i, name := range []string{"refunds", "refunds.fifo"} {
-			f = h.function(name, dynamo.Config{ReadFirst: i == 1})
+			f = h.newLambdaFunc(name, dynamo.Config{ReadFirst: i == 1})
 			calls = append(calls, f.deliver("plain-1", "plain-1", "", "large-"+name, "declined-"+name, "lost-"+name,
 				"early-"+name)...)
 			time.Sleep(time.Hour)
@@ -115,14 +115,14 @@ func (h *harness) wantPolicy(calls []awstest.Call, roles ...string) {
 			allowed[on] = slices.Compact(slices.Sorted(slices.Values(append(allowed[on], actions...))))
 		}
 	}
-	if needed, err := iamtest.RequiredPolicy(calls, named); err != nil || !reflect.DeepEqual(needed, allowed) {
+	if needed, err := iamtest.RequiredPolicy(calls, resourceNames); err != nil || !reflect.DeepEqual(needed, allowed) {
 		h.Errorf("the function needs %v (%v), but the policies of %v allow %v", needed, err, roles, allowed)
 	}
 }
 
-func TestCallsOfAFunction(t *testing.T) {
-	inBubble(t, func(h *harness) {
-		f := h.function("refunds", dynamo.Config{})
+func TestLambdaMakesExpectedAWSCallsPerInvocation(t *testing.T) {
+	withHarness(t, func(h *harness) {
+		f := h.newLambdaFunc("refunds", dynamo.Config{})
 		want := func(what, want string, calls []awstest.Call) {
 			counts := map[string]int{}
 			for _, c := range calls {

@@ -22,8 +22,8 @@ const (
 	appTable = "accounts" // the application's own table
 )
 
-// named maps the harness's table and queue names to their resource names in the Terraform module.
-var named = map[string]iamtest.TerraformResourceName{
+// resourceNames maps the harness's table and queue names to their resource names in the Terraform module.
+var resourceNames = map[string]iamtest.TerraformResourceName{
 	table: iamtest.Table, appTable: iamtest.Others,
 	"refunds": iamtest.Queue, "refunds-dlq": iamtest.DeadLetters,
 	"refunds.fifo": iamtest.Queue, "refunds-dlq.fifo": iamtest.DeadLetters,
@@ -38,7 +38,7 @@ type harness struct {
 	queues *awssqs.Client
 }
 
-func inBubble(t *testing.T, f func(h *harness)) {
+func withHarness(t *testing.T, f func(h *harness)) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -31,8 +31,8 @@ type indexFile struct {
 	Projection string `json:"projection_type"`
 }
 
-func TestTerraformMakesTheTableThatSetupMakes(t *testing.T) {
-	inBubble(t, func(h *harness) {
+func TestTerraformAndSetupCreateIdenticalTables(t *testing.T) {
+	withHarness(t, func(h *harness) {
 		out, err := h.tables.DescribeTable(h.Context(), &dynamodb.DescribeTableInput{TableName: aws.String(table)})
 		if err != nil {
 			h.Fatal(err)

@@ -11,13 +11,13 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/iamtest"
 )
 
-// apart lists the calls that are deliberately absent from every policy. Table setup requires more privileges than any
+// exemptCalls lists the calls that are deliberately absent from every policy. Table setup requires more privileges than any
 // role has, and a transaction is authorized by the permissions for its individual writes.
-var apart = []string{"CreateTable", "UpdateTable", "UpdateTimeToLive", "TransactWriteItems"}
+var exemptCalls = []string{"CreateTable", "UpdateTable", "UpdateTimeToLive", "TransactWriteItems"}
 
 // The scenario tests can miss AWS calls that are rarely made, so this test searches the source code for calls and
 // checks that at least one role's policy allows each of them.
-func TestEveryCallInTheSourceIsInAPolicy(t *testing.T) {
+func TestEveryAWSCallInSourceIsAllowedByAPolicy(t *testing.T) {
 	t.Parallel()
 	if *rewrite {
 		t.Skip("the policies are being regenerated")
@@ -56,7 +56,7 @@ func TestEveryCallInTheSourceIsInAPolicy(t *testing.T) {
 			for _, m := range calls.FindAllStringSubmatch(string(text), -1) {
 				found++
 				action := service + strings.TrimSuffix(m[1], "Batch")
-				if !slices.Contains(apart, m[1]) && !slices.Contains(allowed, action) {
+				if !slices.Contains(exemptCalls, m[1]) && !slices.Contains(allowed, action) {
 					t.Errorf("%s calls %s, but no policy allows %s", file, m[1], action)
 				}
 			}

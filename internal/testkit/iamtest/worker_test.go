@@ -53,9 +53,9 @@ func (h *harness) send(url string, keys ...string) {
 	}
 }
 
-// work runs a worker for an hour of fake time. It also verifies that the table and queue, which are configured as in
+// runWorker runs a worker for an hour of fake time. It also verifies that the table and queue, which are configured as in
 // the Terraform module, pass the worker's startup check.
-func (h *harness) work(
+func (h *harness) runWorker(
 	url string, store store.Store, cfg consumer.Config,
 	handle func(context.Context, *dedupe.Operation, int) (string, error),
 ) {
@@ -87,7 +87,7 @@ func refund(ctx context.Context, op *dedupe.Operation, _ int) (string, error) {
 	}
 	_, err := dedupe.Step(ctx, op, "pay-back", func(context.Context, string) (string, error) { return pay(kind) })
 	if kind == "large" {
-		return noise(50_000), err
+		return randomText(50_000), err
 	}
 	return "re_1", err
 }
@@ -104,8 +104,8 @@ func pay(kind string) (string, error) {
 	return "re_1", nil
 }
 
-// noise returns n bytes of pseudorandom text that compresses poorly.
-func noise(n int) string {
+// randomText returns n bytes of pseudorandom text that compresses poorly.
+func randomText(n int) string {
 	b, x := make([]byte, n), uint32(1)
 	for i := range b {
 		x = x*1664525 + 1013904223
@@ -114,9 +114,9 @@ func noise(n int) string {
 	return string(b)
 }
 
-// book is a handler that writes an application item in the transaction that completes the operation. The item has a
+// writeAppItem is a handler that writes an application item in the transaction that completes the operation. The item has a
 // fixed ID and must not exist yet, so only the first operation's transaction succeeds.
-func book(_ context.Context, op *dedupe.Operation, _ int) (string, error) {
+func writeAppItem(_ context.Context, op *dedupe.Operation, _ int) (string, error) {
 	op.OnRejected(dedupe.Permanent)
 	return "booked", dynamo.Tx(op, types.TransactWriteItem{Put: &types.Put{
 		TableName:           aws.String(appTable),
@@ -125,9 +125,9 @@ func book(_ context.Context, op *dedupe.Operation, _ int) (string, error) {
 	}})
 }
 
-func TestPolicyOfTheWorker(t *testing.T) {
+func TestWorkerPolicyMatchesRecordedCalls(t *testing.T) {
 	basetest.SkipIfShort(t)
-	inBubble(t, func(h *harness) {
+	withHarness(t, func(h *harness) {
 		_, err := h.tables.CreateTable(h.Context(), &dynamodb.CreateTableInput{
 			TableName: aws.String(appTable), BillingMode: types.BillingModePayPerRequest,
 			AttributeDefinitions: []types.AttributeDefinition{
@@ -149,7 +149,7 @@ func TestPolicyOfTheWorker(t *testing.T) {
 		) {
 			h.send(url, keys...)
 			h.server.ResetCalls()
-			h.work(url, h.store(cfg), c, handle)
+			h.runWorker(url, h.store(cfg), c, handle)
 			calls = append(calls, h.server.Calls()...)
 		}
 		withSteps := consumer.Config{
@@ -170,7 +170,7 @@ func TestPolicyOfTheWorker(t *testing.T) {
 		}
 		record(standard, dynamo.Config{}, consumer.Config{
 			Recovery: dedupe.AtLeastOnce(), Dedupe: dedupe.Config{Transactional: true},
-		}, book, "first", "second", "first")
+		}, writeAppItem, "first", "second", "first")
 		// A worker reads the record before rejecting a message as too old.
 		ancient := consumer.CreatedAtFunc(func(context.Context, *queue.Message) (time.Time, error) {
 			return time.Unix(1, 0), nil
@@ -178,13 +178,13 @@ func TestPolicyOfTheWorker(t *testing.T) {
 		old := consumer.Config{Recovery: dedupetest.RecoveryWithoutLookups()}
 		old.CreatedAt = ancient
 		record(standard, dynamo.Config{}, old, refund, "plain-0", "too-old")
-		iamtest.WantExactPolicy(h.T, "worker", calls, named, *rewrite)
+		iamtest.WantExactPolicy(h.T, "worker", calls, resourceNames, *rewrite)
 	})
 }
 
 // A job worker attempts a Query and a Scan at startup, but continues if they are denied.
-func TestPolicyOfAJob(t *testing.T) {
-	inBubble(t, func(h *harness) {
+func TestJobPolicyMatchesRecordedCalls(t *testing.T) {
+	withHarness(t, func(h *harness) {
 		url := iamtest.CreateQueuesLikeTerraform(h.T, h.queues, "refunds")
 		h.send(url, "plain-1", "plain-1", "slow-1", "declined-1", "lost-1", "", "malformed-1")
 		h.server.ResetCalls()
@@ -220,17 +220,17 @@ func TestPolicyOfAJob(t *testing.T) {
 		if left != 0 || dead != 4 {
 			h.Errorf("got %d messages and %d dead letters, want 0 and 4", left, dead)
 		}
-		iamtest.WantExactPolicy(h.T, "job", allowed, named, *rewrite)
+		iamtest.WantExactPolicy(h.T, "job", allowed, resourceNames, *rewrite)
 	})
 }
 
-func TestPolicyOfTheReconciler(t *testing.T) {
-	inBubble(t, func(h *harness) {
+func TestReconcilerPolicyMatchesRecordedCalls(t *testing.T) {
+	withHarness(t, func(h *harness) {
 		url := iamtest.CreateQueuesLikeTerraform(h.T, h.queues, "refunds")
 		h.send(url, "lost-1", "lost-2", "large-1", "plain-1")
 		shared := dedupe.Config{ReconcileGroup: "refunds"}
 		dedupetest.SlowDownReconciler(&shared)
-		h.work(url, h.store(dynamo.Config{}), consumer.Config{
+		h.runWorker(url, h.store(dynamo.Config{}), consumer.Config{
 			Recovery: dedupetest.RecoveryWithoutLookups(), UnknownTimeout: time.Minute,
 			Dedupe: shared,
 		}, refund)
@@ -256,7 +256,7 @@ func TestPolicyOfTheReconciler(t *testing.T) {
 		if err := reconciler.Run(ctx); err != nil {
 			h.Error(err)
 		}
-		iamtest.WantExactPolicy(h.T, "reconciler", h.server.Calls(), named, *rewrite)
+		iamtest.WantExactPolicy(h.T, "reconciler", h.server.Calls(), resourceNames, *rewrite)
 	})
 }
 
@@ -275,7 +275,7 @@ func (h *harness) unstartedWorker() *consumer.Consumer {
 }
 
 func TestWorkerWithoutPermissionToListDoesNotStart(t *testing.T) {
-	inBubble(t, func(h *harness) {
+	withHarness(t, func(h *harness) {
 		c := h.unstartedWorker()
 		for _, action := range []string{"Query", "Scan"} {
 			allow := h.server.Inject(awstest.FailBefore(action, http.StatusBadRequest, "AccessDeniedException"))
@@ -290,8 +290,8 @@ func TestWorkerWithoutPermissionToListDoesNotStart(t *testing.T) {
 
 // Processing a payment requires neither the index nor a scan, so their temporary failure must not block startup. AWS
 // can take hours to backfill a new index.
-func TestListThatFailsForNowStopsNoStart(t *testing.T) {
-	inBubble(t, func(h *harness) {
+func TestTransientListErrorDoesNotBlockStartup(t *testing.T) {
+	withHarness(t, func(h *harness) {
 		c := h.unstartedWorker()
 		backfilling := awstest.FailBefore("Query", http.StatusBadRequest, "ValidationException").
 			WithErrorFields(map[string]any{"message": "Cannot read from backfilling global secondary index: attention"})
@@ -319,8 +319,8 @@ func noSuchIndex() awstest.Fault {
 }
 
 // If DescribeTable is denied, a query is the only way to check that the index exists.
-func TestMissingIndexStopsAWorkerThatCannotDescribeTheTable(t *testing.T) {
-	inBubble(t, func(h *harness) {
+func TestMissingIndexBlocksStartupWhenDescribeTableIsDenied(t *testing.T) {
+	withHarness(t, func(h *harness) {
 		c := h.unstartedWorker()
 		h.server.Inject(noSuchIndex())
 		h.server.Inject(awstest.FailBefore("DescribeTable", http.StatusBadRequest, "AccessDeniedException"))

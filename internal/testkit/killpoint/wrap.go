@@ -48,7 +48,7 @@ func (s *killingStore) CompareAndSwapWith(
 	})
 }
 
-var errHeldBack = errors.New("killpoint: lease renewal deliberately blocked")
+var errRenewalBlocked = errors.New("killpoint: lease renewal deliberately blocked")
 
 func (k *Killer) writeWithKillPoints(next store.Record, swap func() (store.Record, error)) (store.Record, error) {
 	before, after, err := k.pointsAroundWrite(next)
@@ -99,7 +99,7 @@ func (k *Killer) pointsAroundWrite(next store.Record) (before, after Point, _ er
 	case now != was && (k.killPoint == BeforeStepStart || k.killPoint == BeforeCompletion):
 		// Block this lease renewal. It could persist a step's result just before the process is killed, which would
 		// make recovery nondeterministic.
-		return 0, 0, errHeldBack
+		return 0, 0, errRenewalBlocked
 	}
 	return 0, 0, nil
 }

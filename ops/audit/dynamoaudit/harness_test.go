@@ -12,17 +12,17 @@ import (
 	"github.com/claimonce/claimonce/ops/audit/dynamoaudit"
 )
 
-func clientOf(server *awstest.Server) *dynamodb.Client { return clientBy(server.Client()) }
+func clientOf(server *awstest.Server) *dynamodb.Client { return clientVia(server.Client()) }
 
-func clientBy(way aws.HTTPClient) *dynamodb.Client {
+func clientVia(way aws.HTTPClient) *dynamodb.Client {
 	return dynamodb.NewFromConfig(aws.Config{
 		Region: "eu-central-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		HTTPClient: way, BaseEndpoint: aws.String("http://dynamodb.invalid"),
 	})
 }
 
-// made creates the audit table with Setup and returns it.
-func made(t *testing.T, client *dynamodb.Client, cfg dynamoaudit.Config) *dynamoaudit.Table {
+// newTable creates the audit table with Setup and returns it.
+func newTable(t *testing.T, client *dynamodb.Client, cfg dynamoaudit.Config) *dynamoaudit.Table {
 	t.Helper()
 	if rep, err := dynamoaudit.Setup(t.Context(), client, "audit"); err != nil || len(rep.Problems) > 0 {
 		t.Fatalf("got %+v, %v", rep, err)

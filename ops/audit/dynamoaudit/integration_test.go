@@ -23,20 +23,20 @@ import (
 	"github.com/claimonce/claimonce/ops/audit/dynamoaudit"
 )
 
-// other provides access to a third-party DynamoDB server: a client for direct calls, and the options to pass to Open.
-type other struct {
+// externalServer provides access to a third-party DynamoDB server: a client for direct calls, and the options to pass to Open.
+type externalServer struct {
 	client *dynamodb.Client
 	opts   []func(*config.LoadOptions) error
 }
 
-func otherServer(t *testing.T) other {
+func newExternalServer(t *testing.T) externalServer {
 	t.Helper()
 	endpoint := os.Getenv("CLAIMONCE_DYNAMO_ENDPOINT")
 	if endpoint == "" {
 		t.Fatal("set CLAIMONCE_DYNAMO_ENDPOINT to the URL of a DynamoDB server, for example http://127.0.0.1:4566")
 	}
 	login := credentials.NewStaticCredentialsProvider("test", "test", "")
-	return other{
+	return externalServer{
 		client: dynamodb.NewFromConfig(aws.Config{
 			Region: "us-east-1", Credentials: login, BaseEndpoint: &endpoint, HTTPClient: http.DefaultClient,
 		}),
@@ -47,7 +47,7 @@ func otherServer(t *testing.T) other {
 }
 
 // name returns a unique table name, and arranges for the table to be deleted when the test ends.
-func (o other) name(t *testing.T) string {
+func (o externalServer) name(t *testing.T) string {
 	t.Helper()
 	name := "audit-" + rand.Text()
 	t.Cleanup(func() {
@@ -56,9 +56,9 @@ func (o other) name(t *testing.T) string {
 	return name
 }
 
-// made creates a table with Setup, checks that a second Setup changes nothing, and opens the table. It also reports
+// newTable creates a table with Setup, checks that a second Setup changes nothing, and opens the table. It also reports
 // whether the server supports TTL.
-func (o other) made(t *testing.T, cfg dynamoaudit.Config) (table *dynamoaudit.Table, ttl bool) {
+func (o externalServer) newTable(t *testing.T, cfg dynamoaudit.Config) (table *dynamoaudit.Table, ttl bool) {
 	t.Helper()
 	name := o.name(t)
 	for _, created := range []bool{true, false} {
@@ -75,9 +75,9 @@ func (o other) made(t *testing.T, cfg dynamoaudit.Config) (table *dynamoaudit.Ta
 	return table, ttl
 }
 
-func TestIntegrationTrailInATable(t *testing.T) {
+func TestIntegrationTableStoresOperationHistories(t *testing.T) {
 	t.Parallel()
-	table, ttl := otherServer(t).made(t, dynamoaudit.Config{})
+	table, ttl := newExternalServer(t).newTable(t, dynamoaudit.Config{})
 	audittest.RunAuditedOperations(t, table, 30)
 	for i := range 30 {
 		audittest.WantHistory(t, table, audittest.NthOperationKey(i))
@@ -90,13 +90,13 @@ func TestIntegrationTrailInATable(t *testing.T) {
 
 func TestIntegrationOutcomesByTime(t *testing.T) {
 	t.Parallel()
-	table, _ := otherServer(t).made(t, dynamoaudit.Config{})
+	table, _ := newExternalServer(t).newTable(t, dynamoaudit.Config{})
 	audittest.CheckOutcomesQuery(t, table)
 }
 
 func TestIntegrationLongHistoryAndGaps(t *testing.T) {
 	t.Parallel()
-	table, _ := otherServer(t).made(t, dynamoaudit.Config{Retention: dynamoaudit.KeepForever})
+	table, _ := newExternalServer(t).newTable(t, dynamoaudit.Config{Retention: dynamoaudit.KeepForever})
 	list := audittest.SampleEntries(audittest.NthOperationKey(1), 1200)
 	for i := range list {
 		list[i].Reason = strings.Repeat("x", 1000)
@@ -122,9 +122,9 @@ func TestIntegrationLongHistoryAndGaps(t *testing.T) {
 	}
 }
 
-func TestIntegrationATableThatIsNotTheTrails(t *testing.T) {
+func TestIntegrationMissingOrWrongTableIsMisconfigured(t *testing.T) {
 	t.Parallel()
-	o := otherServer(t)
+	o := newExternalServer(t)
 	name := o.name(t)
 	if _, err := dynamoaudit.Open(t.Context(), name, dynamoaudit.Config{}, o.opts...); !errors.Is(err,
 		dedupe.ErrMisconfigured) ||
@@ -153,7 +153,7 @@ func TestIntegrationATableThatIsNotTheTrails(t *testing.T) {
 
 func TestIntegrationEntriesThatAreTooLargeAreRejected(t *testing.T) {
 	t.Parallel()
-	table, _ := otherServer(t).made(t, dynamoaudit.Config{})
+	table, _ := newExternalServer(t).newTable(t, dynamoaudit.Config{})
 	list := audittest.SampleEntries(audittest.NthOperationKey(1), 3)
 	list[1].Reason = strings.Repeat("x", 500<<10)
 	if err := table.Append(t.Context(), list); !errors.Is(err, audit.ErrRejected) {

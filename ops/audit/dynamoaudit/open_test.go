@@ -26,8 +26,8 @@ func serve(t *testing.T, h http.Handler) string {
 	return s.URL
 }
 
-// local returns the AWS environment variables for the server at url, omitting any listed in without.
-func local(url string, without ...string) map[string]string {
+// localEnv returns the AWS environment variables for the server at url, omitting any listed in without.
+func localEnv(url string, without ...string) map[string]string {
 	vars := map[string]string{
 		"AWS_ENDPOINT_URL": url, "AWS_REGION": "eu-central-1",
 		"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
@@ -40,19 +40,19 @@ func local(url string, without ...string) map[string]string {
 
 func TestOpenUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the environment
 	server := awstest.New()
-	made(t, clientOf(server), dynamoaudit.Config{})
+	newTable(t, clientOf(server), dynamoaudit.Config{})
 	url := serve(t, server)
 	for name, c := range map[string]struct {
 		vars map[string]string
 		opts []func(*config.LoadOptions) error
 	}{
-		"all": {local(url), nil},
+		"all": {localEnv(url), nil},
 		"no region": {
 			map[string]string{
 				"AWS_ENDPOINT_URL_DYNAMODB": url, "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
 			}, nil,
 		},
-		"options": {local("http://127.0.0.1:1"), []func(*config.LoadOptions) error{config.WithBaseEndpoint(url)}},
+		"options": {localEnv("http://127.0.0.1:1"), []func(*config.LoadOptions) error{config.WithBaseEndpoint(url)}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			basetest.SetIsolatedAWSEnv(t, c.vars)
@@ -74,7 +74,7 @@ func TestOpenUsesTheEnvironment(t *testing.T) { //nolint:tparallel // sets the e
 	}
 }
 
-func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets the environment
+func TestOpenFailsFastWithActionableError(t *testing.T) { //nolint:tparallel // sets the environment
 	server := awstest.New()
 	create(t, clientOf(server), "wrong", "", "id", "S")
 	url := serve(t, server)
@@ -86,30 +86,30 @@ func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets
 		setup bool // whether the error should wrap ErrMisconfigured
 	}{
 		"missing table": {
-			local(url), "audit",
+			localEnv(url), "audit",
 			dynamoaudit.Config{},
 			[]string{"table audit in region eu-central-1", "no such table; create it with Setup"},
 			true,
 		},
 		"wrong table": {
-			local(url), "wrong",
+			localEnv(url), "wrong",
 			dynamoaudit.Config{},
 			[]string{"table wrong in region eu-central-1", "its key is id"},
 			true,
 		},
 		"no credentials": {
-			local(url, "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), "audit",
+			localEnv(url, "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), "audit",
 			dynamoaudit.Config{},
 			[]string{"table audit", "no credentials: set AWS_PROFILE"},
 			true,
 		},
 		"no region": {
-			local("", "AWS_REGION"), "audit",
+			localEnv("", "AWS_REGION"), "audit",
 			dynamoaudit.Config{},
 			[]string{"table audit", "no region: set AWS_REGION"},
 			true,
 		},
-		"local endpoint without a region": {local(url, "AWS_REGION"), "audit", dynamoaudit.Config{}, []string{
+		"local endpoint without a region": {localEnv(url, "AWS_REGION"), "audit", dynamoaudit.Config{}, []string{
 			"table audit in region us-east-1",
 		}, true},
 		"no profile": {
@@ -119,10 +119,10 @@ func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets
 			[]string{"table audit", "nobody"},
 			true,
 		},
-		"no name":      {local(url), "", dynamoaudit.Config{}, []string{"name is empty"}, false},
-		"bad settings": {local(url), "audit", dynamoaudit.Config{Retention: -5}, []string{"Retention is -5ns"}, false},
+		"no name":      {localEnv(url), "", dynamoaudit.Config{}, []string{"name is empty"}, false},
+		"bad settings": {localEnv(url), "audit", dynamoaudit.Config{Retention: -5}, []string{"Retention is -5ns"}, false},
 		"no server": {
-			local("http://127.0.0.1:1"), "audit",
+			localEnv("http://127.0.0.1:1"), "audit",
 			dynamoaudit.Config{},
 			[]string{"table audit in region eu-central-1", "refused"},
 			false,
@@ -144,11 +144,11 @@ func TestOpenFailsFastAndSaysWhatToDo(t *testing.T) { //nolint:tparallel // sets
 }
 
 // A worker should need only write permission on the audit table.
-func TestOpenDoesNotNeedToDescribeTheTable(t *testing.T) { //nolint:paralleltest // sets the environment
+func TestOpenWorksWithoutDescribeTablePermission(t *testing.T) { //nolint:paralleltest // sets the environment
 	server := awstest.New()
-	made(t, clientOf(server), dynamoaudit.Config{})
+	newTable(t, clientOf(server), dynamoaudit.Config{})
 	server.Inject(awstest.FailBefore("DescribeTable", 400, "AccessDeniedException"))
-	basetest.SetIsolatedAWSEnv(t, local(serve(t, server)))
+	basetest.SetIsolatedAWSEnv(t, localEnv(serve(t, server)))
 	table, err := dynamoaudit.Open(t.Context(), "audit", dynamoaudit.Config{})
 	if err != nil {
 		t.Fatal(err)
@@ -159,8 +159,8 @@ func TestOpenDoesNotNeedToDescribeTheTable(t *testing.T) { //nolint:paralleltest
 }
 
 // A worker that is shut down during startup must not report a configuration error.
-func TestOpenThatIsCanceledDoesNotBlameTheCredentials(t *testing.T) { //nolint:paralleltest // sets the environment
-	basetest.SetIsolatedAWSEnv(t, local("http://127.0.0.1:1"))
+func TestCanceledOpenIsNotReportedAsMisconfigured(t *testing.T) { //nolint:paralleltest // sets the environment
+	basetest.SetIsolatedAWSEnv(t, localEnv("http://127.0.0.1:1"))
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err := dynamoaudit.Open(ctx, "audit", dynamoaudit.Config{})

@@ -16,10 +16,10 @@ import (
 	"github.com/claimonce/claimonce/ops/audit/dynamoaudit"
 )
 
-// good returns the audit table's correct key schema as alternating attribute names and types.
-func good() []string { return []string{"operation", "S", "entry_at", "S"} }
+// validKeys returns the audit table's correct key schema as alternating attribute names and types.
+func validKeys() []string { return []string{"operation", "S", "entry_at", "S"} }
 
-func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
+func TestCheckReportsAllTableProblems(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		keys   []string
@@ -27,11 +27,11 @@ func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 		want   []string // substrings expected in the error from Check
 		atOnce bool     // whether Check fails even with KeepForever, which needs no TTL
 	}{
-		"valid table":         {good(), "expires_at", nil, false},
-		"TTL off":             {good(), "", []string{"its TTL is off"}, false},
-		"wrong TTL attribute": {good(), "ttl", []string{"its TTL is on the attribute ttl, not expires_at"}, false},
+		"valid table":         {validKeys(), "expires_at", nil, false},
+		"TTL off":             {validKeys(), "", []string{"its TTL is off"}, false},
+		"wrong TTL attribute": {validKeys(), "ttl", []string{"its TTL is on the attribute ttl, not expires_at"}, false},
 		"no sort key": {
-			good()[:2], "expires_at",
+			validKeys()[:2], "expires_at",
 			[]string{"its key is operation (S, HASH), not operation (S, HASH) and entry_at (S, RANGE)"},
 			true,
 		},
@@ -72,7 +72,7 @@ func TestAllEventsThatIsWrongWithATableIsNamedAtOnce(t *testing.T) {
 	}
 }
 
-func TestSetupFinishesWhatIsMissingAndChangesNothing(t *testing.T) {
+func TestSetupAddsOnlyMissingSettings(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		keys     []string // key schema of the existing table, or nil if there is no table
@@ -81,9 +81,9 @@ func TestSetupFinishesWhatIsMissingAndChangesNothing(t *testing.T) {
 		problems int
 	}{
 		"no table":            {nil, "", dynamoaudit.Report{Created: true}, 0},
-		"already set up":      {good(), "expires_at", dynamoaudit.Report{}, 0},
-		"interrupted":         {good(), "", dynamoaudit.Report{Added: []string{"TTL on expires_at"}}, 0},
-		"wrong TTL attribute": {good(), "ttl", dynamoaudit.Report{}, 1},
+		"already set up":      {validKeys(), "expires_at", dynamoaudit.Report{}, 0},
+		"interrupted":         {validKeys(), "", dynamoaudit.Report{Added: []string{"TTL on expires_at"}}, 0},
+		"wrong TTL attribute": {validKeys(), "ttl", dynamoaudit.Report{}, 1},
 		"unrelated table":     {[]string{"id", "S"}, "", dynamoaudit.Report{}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -115,7 +115,7 @@ func TestSetupFinishesWhatIsMissingAndChangesNothing(t *testing.T) {
 }
 
 // Some DynamoDB emulators do not support TTL at all, and others can describe it but not enable it.
-func TestMissingTTLIsAWarning(t *testing.T) {
+func TestSetupWarnsIfServerLacksTTLSupport(t *testing.T) {
 	t.Parallel()
 	for _, operation := range []string{"DescribeTimeToLive", "UpdateTimeToLive"} {
 		server := awstest.New()
@@ -140,7 +140,7 @@ func TestMissingTTLIsAWarning(t *testing.T) {
 
 // Setup must not mistake a missing permission for a server without TTL support, or the table could be left without TTL
 // and nobody would notice.
-func TestSetupFailsWhereItMayNotSwitchTTLOn(t *testing.T) {
+func TestSetupFailsWhenAccessIsDenied(t *testing.T) {
 	t.Parallel()
 	for _, operation := range []string{"CreateTable", "DescribeTable", "DescribeTimeToLive", "UpdateTimeToLive"} {
 		server := awstest.New()
@@ -152,11 +152,11 @@ func TestSetupFailsWhereItMayNotSwitchTTLOn(t *testing.T) {
 	}
 }
 
-func TestCheckNeedsItsPermissions(t *testing.T) {
+func TestCheckReportsMissingPermissions(t *testing.T) {
 	t.Parallel()
 	for _, operation := range []string{"DescribeTable", "DescribeTimeToLive"} {
 		server := awstest.New()
-		table := made(t, clientOf(server), dynamoaudit.Config{})
+		table := newTable(t, clientOf(server), dynamoaudit.Config{})
 		server.Inject(awstest.FailBefore(operation, 400, "AccessDeniedException"))
 		err := table.Check(t.Context())
 		if !errors.Is(err, dedupe.ErrMisconfigured) || !strings.Contains(err.Error(), "lack a required permission") {
@@ -165,7 +165,7 @@ func TestCheckNeedsItsPermissions(t *testing.T) {
 	}
 }
 
-func TestSetupWaitsForTheTableAndEndsWithItsContext(t *testing.T) {
+func TestSetupWaitsForTableUntilContextExpires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		server := awstest.New()
@@ -184,7 +184,7 @@ func TestSetupWaitsForTheTableAndEndsWithItsContext(t *testing.T) {
 	})
 }
 
-func TestBadSettingsAreRejectedTogether(t *testing.T) {
+func TestNewReportsAllInvalidSettings(t *testing.T) {
 	t.Parallel()
 	_, err := dynamoaudit.New(nil, "", dynamoaudit.Config{Retention: -5})
 	for _, part := range []string{"client is nil", "name is empty", "Retention is -5ns"} {

@@ -27,11 +27,11 @@ import (
 )
 
 // The response to the first batch is dropped, so its entries are written twice. They must still appear only once.
-func TestHistoryOfOneOperationIsOneQuery(t *testing.T) {
+func TestHistoryIsReadWithOneQuery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		server := awstest.New()
-		table := made(t, clientOf(server), dynamoaudit.Config{})
+		table := newTable(t, clientOf(server), dynamoaudit.Config{})
 		server.Inject(awstest.DropResponse("BatchWriteItem").Once())
 		audittest.RunAuditedOperations(t, table, 20) // This writes 60 items in three batches.
 		server.ResetCalls()
@@ -48,10 +48,10 @@ func TestHistoryOfOneOperationIsOneQuery(t *testing.T) {
 	})
 }
 
-func TestAHistoryOfSeveralPagesIsReadToItsEndInOrder(t *testing.T) {
+func TestHistoryReadsAllPagesInOrder(t *testing.T) {
 	t.Parallel()
 	server := awstest.New()
-	table, list := made(t, clientOf(server), dynamoaudit.Config{}),
+	table, list := newTable(t, clientOf(server), dynamoaudit.Config{}),
 		audittest.SampleEntries(audittest.NthOperationKey(1), 1500)
 	for i := range list {
 		list[i].Reason = strings.Repeat("x", 1000)
@@ -67,12 +67,12 @@ func TestAHistoryOfSeveralPagesIsReadToItsEndInOrder(t *testing.T) {
 	}
 }
 
-func TestNoAttributeQuotesTheKey(t *testing.T) {
+func TestItemDoesNotContainRawKey(t *testing.T) {
 	t.Parallel()
 	client := clientOf(awstest.New())
-	audittest.MustAppend(t, made(t, client, dynamoaudit.Config{}),
+	audittest.MustAppend(t, newTable(t, client, dynamoaudit.Config{}),
 		audittest.SampleEntries(audittest.NthOperationKey(1), 1)...)
-	it, id := item(t, client), dedupe.Key{
+	it, id := onlyItem(t, client), dedupe.Key{
 		Tenant: "acme", Operation: "refund", ID: audittest.NthOperationKey(1).Hash(),
 	}.StoreID()
 	if v, ok := it["operation"].(*types.AttributeValueMemberS); !ok || v.Value != id {
@@ -83,19 +83,19 @@ func TestNoAttributeQuotesTheKey(t *testing.T) {
 	}
 }
 
-func TestTableKeepsTheContract(t *testing.T) {
+func TestTablePassesConformanceTests(t *testing.T) {
 	t.Parallel()
 	audittest.RunConformanceTests(t, func(t *testing.T) audittest.TableUnderTest {
 		server := awstest.New()
 		server.SetReadLag(time.Hour) // Only consistent reads see what was appended.
-		return made(t, clientOf(server), dynamoaudit.Config{})
+		return newTable(t, clientOf(server), dynamoaudit.Config{})
 	})
 }
 
-func TestCopiesOfOutcomesAreSpreadAndExpireEarly(t *testing.T) {
+func TestOutcomeCopiesAreShardedAndExpireEarly(t *testing.T) {
 	t.Parallel()
 	server, list := awstest.New(), audittest.SampleEntries(audittest.NthOperationKey(1), 320)
-	table := made(t, clientOf(server), dynamoaudit.Config{Retention: dynamoaudit.KeepForever})
+	table := newTable(t, clientOf(server), dynamoaudit.Config{Retention: dynamoaudit.KeepForever})
 	for i := range list {
 		list[i].From, list[i].To = "in_progress", "completed"
 	}
@@ -119,13 +119,13 @@ func TestCopiesOfOutcomesAreSpreadAndExpireEarly(t *testing.T) {
 	}
 }
 
-func TestACopyOfAnOutcomeLastsTwoDaysOrAShorterRetention(t *testing.T) {
+func TestOutcomeCopyRetentionIsCappedAtTwoDays(t *testing.T) {
 	t.Parallel()
 	e := audittest.SampleEntries(audittest.NthOperationKey(1), 1)[0]
 	e.From, e.To = "in_progress", "completed"
 	for retention, want := range map[time.Duration][2]int{0: {0, 1}, time.Hour: {2, 0}} {
 		server := awstest.New()
-		audittest.MustAppend(t, made(t, clientOf(server), dynamoaudit.Config{Retention: retention}), e)
+		audittest.MustAppend(t, newTable(t, clientOf(server), dynamoaudit.Config{Retention: retention}), e)
 		after := func(hours int) int { return server.DeleteExpired(e.Time.Add(time.Duration(hours) * time.Hour)) }
 		if got := [2]int{after(47), after(49)}; got != want {
 			t.Errorf("%v: got %v items expired within and after two days, want %v", retention, got, want)
@@ -133,8 +133,8 @@ func TestACopyOfAnOutcomeLastsTwoDaysOrAShorterRetention(t *testing.T) {
 	}
 }
 
-// item returns the only item in the audit table.
-func item(t *testing.T, client *dynamodb.Client) map[string]types.AttributeValue {
+// onlyItem returns the only item in the audit table.
+func onlyItem(t *testing.T, client *dynamodb.Client) map[string]types.AttributeValue {
 	t.Helper()
 	out, err := client.Scan(t.Context(), &dynamodb.ScanInput{TableName: aws.String("audit")})
 	if err != nil || len(out.Items) != 1 {
@@ -144,7 +144,7 @@ func item(t *testing.T, client *dynamodb.Client) map[string]types.AttributeValue
 }
 
 // DynamoDB's TTL is in whole seconds, so the expiry time is rounded up to keep an entry for its full retention period.
-func TestExpiryIsInWholeSecondsAndNeverTooEarly(t *testing.T) {
+func TestExpiryIsRoundedUpToWholeSeconds(t *testing.T) {
 	t.Parallel()
 	noon := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	for name, c := range map[string]struct {
@@ -165,13 +165,13 @@ func TestExpiryIsInWholeSecondsAndNeverTooEarly(t *testing.T) {
 			t.Parallel()
 			server := awstest.New()
 			client := clientOf(server)
-			table, e := made(t, client, dynamoaudit.Config{Retention: c.retention}),
+			table, e := newTable(t, client, dynamoaudit.Config{Retention: c.retention}),
 				audittest.SampleEntries(audittest.NthOperationKey(1), 1)[0]
 			e.Time = c.at
 			if err := table.Append(t.Context(), []audit.Entry{e}); err != nil {
 				t.Fatal(err)
 			}
-			got := item(t, client)["expires_at"]
+			got := onlyItem(t, client)["expires_at"]
 			if c.want.IsZero() {
 				if got != nil || server.DeleteExpired(noon.AddDate(1000, 0, 0)) != 0 {
 					t.Errorf("got %v, want no expiry", got)
@@ -189,11 +189,11 @@ func TestExpiryIsInWholeSecondsAndNeverTooEarly(t *testing.T) {
 	}
 }
 
-func TestErrorsSayWhatToDo(t *testing.T) {
+func TestDynamoDBErrorsAreClassifiedAndExplained(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		server := awstest.New()
-		table := made(t, clientOf(server), dynamoaudit.Config{})
+		table := newTable(t, clientOf(server), dynamoaudit.Config{})
 		for code, c := range map[string]struct {
 			is   error
 			says string
@@ -223,9 +223,9 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 }
 
 // One invalid entry causes the whole batch to be rejected. It is up to the trail to find the offending entry.
-func TestAnEntryThatCanNeverBeKeptIsRejected(t *testing.T) {
+func TestUnstorableEntryIsRejected(t *testing.T) {
 	t.Parallel()
-	table := made(t, clientOf(awstest.New()), dynamoaudit.Config{})
+	table := newTable(t, clientOf(awstest.New()), dynamoaudit.Config{})
 	for name, change := range map[string]func(*audit.Entry){
 		"item too large":    func(e *audit.Entry) { e.Reason = strings.Repeat("x", 500<<10) },
 		"unencodable time":  func(e *audit.Entry) { e.Time = time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC) },
@@ -241,10 +241,10 @@ func TestAnEntryThatCanNeverBeKeptIsRejected(t *testing.T) {
 
 // A worker's IAM policy lets it write to an operation's history but not to the decisions partition, so a decision that
 // appears only in the history may be forged.
-func TestHistoryMarksADecisionThatOnlyAWorkerCanHaveWritten(t *testing.T) {
+func TestHistoryMarksForgedDecisionsAsUnverified(t *testing.T) {
 	t.Parallel()
 	client, list := clientOf(awstest.New()), audittest.SampleEntries(audittest.NthOperationKey(1), 3)
-	table := made(t, client, dynamoaudit.Config{})
+	table := newTable(t, client, dynamoaudit.Config{})
 	list[0].Operator, list[1].Operator = "kim", "kim"
 	audittest.MustAppend(t, table, list[:2]...)
 	for _, e := range list[1:] { // Overwrite one real decision and forge a new one.
@@ -264,10 +264,10 @@ func TestHistoryMarksADecisionThatOnlyAWorkerCanHaveWritten(t *testing.T) {
 	audittest.WantEntryOperators(t, table, "kim", "unverified: kim", "unverified: kim")
 }
 
-func TestOutcomeThatIsNotAmongTheDecisionsIsUnverified(t *testing.T) {
+func TestOutcomeWithoutMatchingDecisionIsUnverified(t *testing.T) {
 	t.Parallel()
 	client, list := clientOf(awstest.New()), audittest.SampleEntries(audittest.NthOperationKey(1), 2)
-	table := made(t, client, dynamoaudit.Config{})
+	table := newTable(t, client, dynamoaudit.Config{})
 	for i := range list {
 		list[i].From, list[i].To, list[i].Operator = "unknown", "completed", "kim"
 	}
@@ -286,10 +286,10 @@ func TestOutcomeThatIsNotAmongTheDecisionsIsUnverified(t *testing.T) {
 	}
 }
 
-func TestACorruptItemHidesNoOtherEntry(t *testing.T) {
+func TestCorruptItemDoesNotHideOtherEntries(t *testing.T) {
 	t.Parallel()
 	client, list := clientOf(awstest.New()), audittest.SampleEntries(audittest.NthOperationKey(1), 3)
-	table := made(t, client, dynamoaudit.Config{})
+	table := newTable(t, client, dynamoaudit.Config{})
 	for i := range list {
 		list[i].From, list[i].To = "in_progress", "retryable"
 	}
@@ -321,9 +321,9 @@ func TestACorruptItemHidesNoOtherEntry(t *testing.T) {
 
 func sortKeyOf(e audit.Entry) string { return e.Time.Format("2006-01-02T15:04:05.000000000Z ") + e.ID }
 
-// sparing is an HTTP client that forwards only some of the items in each BatchWriteItem request and returns the rest as
+// throttler is an HTTP client that forwards only some of the items in each BatchWriteItem request and returns the rest as
 // unprocessed, as DynamoDB does when a partition is throttled.
-type sparing struct {
+type throttler struct {
 	base  aws.HTTPClient
 	takes []int // number of items to accept in each call; the last value repeats
 	calls []int // number of items submitted in each call
@@ -331,7 +331,7 @@ type sparing struct {
 
 type puts map[string][]json.RawMessage
 
-func (s *sparing) Do(r *http.Request) (*http.Response, error) {
+func (s *throttler) Do(r *http.Request) (*http.Response, error) {
 	if !strings.HasSuffix(r.Header.Get("X-Amz-Target"), ".BatchWriteItem") {
 		return s.base.Do(r)
 	}
@@ -358,7 +358,7 @@ func (s *sparing) Do(r *http.Request) (*http.Response, error) {
 	}, err
 }
 
-func (s *sparing) pass(r *http.Request, list []json.RawMessage) error {
+func (s *throttler) pass(r *http.Request, list []json.RawMessage) error {
 	body, err := json.Marshal(map[string]any{"RequestItems": puts{"audit": list}})
 	if err != nil {
 		return err
@@ -376,11 +376,11 @@ func (s *sparing) pass(r *http.Request, list []json.RawMessage) error {
 	return nil
 }
 
-func TestWhatIsLeftUnprocessedIsWrittenAgainAfterAPause(t *testing.T) {
+func TestUnprocessedItemsAreRetriedWithBackoff(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		server := &sparing{base: awstest.New().Client(), takes: []int{10, 0, 0, 0, 0, 0, 0, 12, 25}}
-		table, began := made(t, clientBy(server), dynamoaudit.Config{}), time.Now()
+		server := &throttler{base: awstest.New().Client(), takes: []int{10, 0, 0, 0, 0, 0, 0, 12, 25}}
+		table, began := newTable(t, clientVia(server), dynamoaudit.Config{}), time.Now()
 		if err := table.Append(t.Context(), audittest.SampleEntries(audittest.NthOperationKey(1), 30)); err != nil {
 			t.Fatal(err)
 		}
@@ -397,10 +397,10 @@ func TestWhatIsLeftUnprocessedIsWrittenAgainAfterAPause(t *testing.T) {
 }
 
 // Unprocessed entries are a transient failure that the trail should retry, so the error must not be ErrRejected.
-func TestEntriesThatStayUnprocessedAreAnErrorWhenTheContextEnds(t *testing.T) {
+func TestAppendReportsUnprocessedEntriesWhenContextExpires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		table := made(t, clientBy(&sparing{base: awstest.New().Client(), takes: []int{4, 0}}),
+		table := newTable(t, clientVia(&throttler{base: awstest.New().Client(), takes: []int{4, 0}}),
 			dynamoaudit.Config{})
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()

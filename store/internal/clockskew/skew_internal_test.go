@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestJumpOfThisMachinesClockShowsBeforeTheNextResponse(t *testing.T) {
+func TestLocalClockJumpIsDetectedBeforeNextResponse(t *testing.T) {
 	t.Parallel()
 	for _, jump := range []time.Duration{time.Hour, -time.Hour} {
 		synctest.Test(t, func(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-func TestResponseOfAFailureIsNotKeptForever(t *testing.T) {
+func TestFailureResultIsRemovable(t *testing.T) {
 	t.Parallel()
 	if !recordscrub.HasRemovableData(store.Record{State: store.StateFailed, Result: &store.Result{Status: 402}}) {
 		t.Error("HasRemovableData = false, want true for a failed record that has a result and never expires")
@@ -80,7 +80,7 @@ func TestLabelsAndIDsAreNotKeptForever(t *testing.T) {
 	}
 }
 
-func TestWhatIsStillNeededStays(t *testing.T) {
+func TestUnfinishedOrExpiringRecordsAreNotStripped(t *testing.T) {
 	t.Parallel()
 	for name, rec := range map[string]store.Record{
 		"unknown": {State: store.StateUnknown},

@@ -21,7 +21,7 @@ import (
 	"github.com/claimonce/claimonce/store/postgres/pgaudit"
 )
 
-func made(t *testing.T, pool *pgxpool.Pool) *pgaudit.Table {
+func setUp(t *testing.T, pool *pgxpool.Pool) *pgaudit.Table {
 	t.Helper()
 	table := pgaudit.New(pool)
 	if err := table.Check(t.Context()); !errors.Is(err, store.ErrMisconfigured) {
@@ -34,20 +34,20 @@ func made(t *testing.T, pool *pgxpool.Pool) *pgaudit.Table {
 	return table
 }
 
-func TestTableKeepsTheContract(t *testing.T) {
+func TestTablePassesConformanceTests(t *testing.T) {
 	t.Parallel()
-	audittest.RunConformanceTests(t, func(t *testing.T) audittest.TableUnderTest { return made(t, pooltest.Pool(t)) })
+	audittest.RunConformanceTests(t, func(t *testing.T) audittest.TableUnderTest { return setUp(t, pooltest.Pool(t)) })
 }
 
-func TestTableKeepsTheContractBehindPgBouncer(t *testing.T) {
+func TestTablePassesConformanceTestsBehindPgBouncer(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
-	open := func(t *testing.T) *pgaudit.Table { return made(t, pooltest.Connect(t, pgtest.PgBouncerURL(t))) }
+	open := func(t *testing.T) *pgaudit.Table { return setUp(t, pooltest.Connect(t, pgtest.PgBouncerURL(t))) }
 	audittest.RunConformanceTests(t, func(t *testing.T) audittest.TableUnderTest { return open(t) })
-	keepsEntriesForTheRetention(t, open(t))
+	testSweepRetention(t, open(t))
 }
 
-func TestMigrationsAgreeWithTheCheck(t *testing.T) {
+func TestMigrationsMatchSchemaCheck(t *testing.T) {
 	t.Parallel()
 	pooltest.MigrationSuite{
 		Table: "claimonce_audit", Files: pgaudit.Migrations(), Migrate: pgaudit.Migrate,
@@ -55,10 +55,10 @@ func TestMigrationsAgreeWithTheCheck(t *testing.T) {
 	}.Run(t)
 }
 
-func TestAppendNeedsOnlyInsert(t *testing.T) {
+func TestAppendRequiresOnlyInsertPrivilege(t *testing.T) {
 	t.Parallel()
 	pool := pooltest.Connect(t, pgtest.NewSchemaURL(t), func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
-	table := made(t, pool)
+	table := setUp(t, pool)
 	pgtest.MustExec(t, pool, fmt.Sprintf(`CREATE ROLE %[1]s; GRANT USAGE ON SCHEMA %[1]s TO %[1]s;
 		GRANT INSERT ON claimonce_audit TO %[1]s; SET ROLE %[1]s`,
 		pgtest.QueryValue[string](t, pool, `SHOW search_path`)))
@@ -74,7 +74,7 @@ func TestAppendNeedsOnlyInsert(t *testing.T) {
 func TestWorkerWithTheDocumentedGrantCannotForgeADecision(t *testing.T) {
 	t.Parallel()
 	address, list := pgtest.NewSchemaURL(t), audittest.SampleEntries(audittest.NthOperationKey(1), 3)
-	table := made(t, pooltest.Connect(t, address))
+	table := setUp(t, pooltest.Connect(t, address))
 	list[0].Operator, list[2].Operator = "kim", "kim"
 	audittest.MustAppend(t, table, list[0])
 
@@ -98,10 +98,10 @@ func TestWorkerWithTheDocumentedGrantCannotForgeADecision(t *testing.T) {
 	}
 }
 
-func TestACorruptRowHidesNoOtherEntry(t *testing.T) {
+func TestCorruptRowDoesNotHideOtherEntries(t *testing.T) {
 	t.Parallel()
 	pool := pooltest.Pool(t)
-	table, list := made(t, pool), audittest.SampleEntries(audittest.NthOperationKey(1), 3)
+	table, list := setUp(t, pool), audittest.SampleEntries(audittest.NthOperationKey(1), 3)
 	audittest.MustAppend(t, table, list[0], list[2])
 	pgtest.MustExec(t, pool, `INSERT INTO claimonce_audit (time, id, key_hash, event, outcome, entry)
 		VALUES ($1, $2, $3, '', 'failed', '{"time":"yesterday"}')`, list[1].Time, list[1].ID, list[1].KeyHash)
@@ -115,12 +115,12 @@ func TestACorruptRowHidesNoOtherEntry(t *testing.T) {
 	}
 }
 
-func TestSweepKeepsEntriesForTheRetention(t *testing.T) {
+func TestSweepKeepsEntriesWithinRetentionPeriod(t *testing.T) {
 	t.Parallel()
-	keepsEntriesForTheRetention(t, made(t, pooltest.Pool(t)))
+	testSweepRetention(t, setUp(t, pooltest.Pool(t)))
 }
 
-func keepsEntriesForTheRetention(t *testing.T, table *pgaudit.Table) {
+func testSweepRetention(t *testing.T, table *pgaudit.Table) {
 	list := audittest.SampleEntries(audittest.NthOperationKey(1), 1200)
 	for i := range list {
 		list[i].Time = time.Now().AddDate(0, 0, -2*i)
@@ -142,7 +142,7 @@ func TestAppendWaitsForTheStandby(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	pair := pooltest.NewReplicaPair(t)
-	table, entries := made(t, pooltest.Connect(t, pair.PrimaryURL)),
+	table, entries := setUp(t, pooltest.Connect(t, pair.PrimaryURL)),
 		audittest.SampleEntries(audittest.NthOperationKey(1), 1)
 	pair.DisconnectStandby()
 	stop := pair.ExecRepeatedly(pooltest.CancelSyncWaitsSQL)

@@ -44,7 +44,7 @@ func TestEachRefundHasOneOutcome(t *testing.T) {
 	}
 }
 
-func TestARepeatDoesNotHideALoss(t *testing.T) {
+func TestDuplicatePaymentDoesNotMaskLostPayment(t *testing.T) {
 	t.Parallel()
 	script := []crash.Refund{{Charge: "ch_1"}, {Charge: "ch_2"}}
 	got, err := crash.CountOutcomes(script, crash.TrialEndState{Statement: []string{"ch_1", "ch_1"}})
@@ -53,7 +53,7 @@ func TestARepeatDoesNotHideALoss(t *testing.T) {
 	}
 }
 
-func TestDoubtfulEvidenceIsNotCounted(t *testing.T) {
+func TestCountOutcomesRejectsInvalidEndState(t *testing.T) {
 	t.Parallel()
 	for want, evidence := range map[string]crash.TrialEndState{
 		"still queued":      {Queued: []string{"ch_1"}},

@@ -89,7 +89,7 @@ func twoOfEach(faults ...crash.Fault) map[crash.Fault]int {
 	return counts
 }
 
-func TestKillsHitTheirPoints(t *testing.T) {
+func TestTrialKillsWorkersAtScriptedPoints(t *testing.T) {
 	t.Parallel()
 	allOnce := crash.OutcomeCounts{crash.PaidOnce: twoOfEach(crash.Faults()...)}
 	cases := map[string]struct {
@@ -127,7 +127,7 @@ func TestKillsHitTheirPoints(t *testing.T) {
 	}
 }
 
-func TestAWorkerThatEndsByItselfGetsNoCounts(t *testing.T) {
+func TestTrialFailsIfWorkerExitsUnexpectedly(t *testing.T) {
 	t.Parallel()
 	got, err := runTrial(t, crash.Trial{Variant: givesUp})
 	if err == nil || !strings.Contains(err.Error(), "out of order") {

@@ -10,9 +10,9 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/soak"
 )
 
-// measure simulates half an hour of samples taken five seconds apart. Each sample is the sum of a baseline of 100,
+// noisySamples simulates half an hour of samples taken five seconds apart. Each sample is the sum of a baseline of 100,
 // autocorrelated noise, and the value of shape at that point in the run.
-func measure(seed uint64, shape func(part float64) float64) []float64 {
+func noisySamples(seed uint64, shape func(part float64) float64) []float64 {
 	const samples = 360
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	v, drift := make([]float64, samples), 0.0
@@ -23,7 +23,7 @@ func measure(seed uint64, shape func(part float64) float64) []float64 {
 	return v
 }
 
-func TestALeakIsSeen(t *testing.T) {
+func TestTrendOfDetectsLeaks(t *testing.T) {
 	t.Parallel()
 	for name, shape := range map[string]func(float64) float64{
 		"steady growth":           func(part float64) float64 { return 10 * part },
@@ -36,14 +36,14 @@ func TestALeakIsSeen(t *testing.T) {
 		},
 	} {
 		for seed := range uint64(100) {
-			if trend := soak.TrendOf(measure(seed, shape), 5); !trend.Grows {
+			if trend := soak.TrendOf(noisySamples(seed, shape), 5); !trend.Grows {
 				t.Errorf("%s, seed %d: leak not detected: %+v", name, seed, trend)
 			}
 		}
 	}
 }
 
-func TestWhatIsFlatPasses(t *testing.T) {
+func TestTrendOfIgnoresHarmlessVariation(t *testing.T) {
 	t.Parallel()
 	for name, shape := range map[string]func(float64) float64{
 		"only noise":         func(float64) float64 { return 0 },
@@ -54,7 +54,7 @@ func TestWhatIsFlatPasses(t *testing.T) {
 		"within tolerance":   func(part float64) float64 { return 3 * part },
 	} {
 		for seed := range uint64(100) {
-			if trend := soak.TrendOf(measure(seed, shape), 5); trend.Grows {
+			if trend := soak.TrendOf(noisySamples(seed, shape), 5); trend.Grows {
 				t.Errorf("%s, seed %d: falsely reported as a leak: %+v", name, seed, trend)
 			}
 		}
@@ -62,7 +62,7 @@ func TestWhatIsFlatPasses(t *testing.T) {
 }
 
 // With too few samples, TrendOf must neither report growth nor panic.
-func TestNoTrendInFewSamples(t *testing.T) {
+func TestTrendOfReportsNoGrowthWithTooFewSamples(t *testing.T) {
 	t.Parallel()
 	for n := range 16 {
 		if trend := soak.TrendOf(make([]float64, n), 0); trend.Grows {
@@ -71,8 +71,8 @@ func TestNoTrendInFewSamples(t *testing.T) {
 	}
 }
 
-// run returns a result in which memory usage is flat and the goroutine count increases by leak with every sample.
-func run(samples, leak int) soak.Result {
+// fakeResult returns a result in which memory usage is flat and the goroutine count increases by leak with every sample.
+func fakeResult(samples, leak int) soak.Result {
 	r := soak.Result{Plan: soak.RunPlan{Duration: time.Hour}}
 	for i := range samples {
 		r.Samples = append(r.Samples, soak.ResourceSample{
@@ -82,15 +82,15 @@ func run(samples, leak int) soak.Result {
 	return r
 }
 
-func TestVerdict(t *testing.T) {
+func TestCheckGrowthRejectsLeaksAndShortRuns(t *testing.T) {
 	t.Parallel()
-	if err := run(100, 0).CheckGrowth(); err != nil {
+	if err := fakeResult(100, 0).CheckGrowth(); err != nil {
 		t.Errorf("got %v for a flat run", err)
 	}
-	if err := run(100, 1).CheckGrowth(); !errors.Is(err, soak.ErrGrows) {
+	if err := fakeResult(100, 1).CheckGrowth(); !errors.Is(err, soak.ErrGrows) {
 		t.Errorf("got %v for a run that leaks one goroutine per second, want ErrGrows", err)
 	}
-	if err := run(10, 0).CheckGrowth(); err == nil {
+	if err := fakeResult(10, 0).CheckGrowth(); err == nil {
 		t.Error("CheckGrowth accepted a run with only ten samples, want an error")
 	}
 }

@@ -35,18 +35,18 @@ import (
 )
 
 const (
-	lasts      = 2 * time.Minute
-	partitions = 8
-	most       = 4 // maximum number of concurrent group members
+	testDuration = 2 * time.Minute
+	partitions   = 8
+	maxMembers   = 4 // maximum number of concurrent group members
 )
 
 // A bank is a fake payment provider that records the workers' requests.
 type bank struct {
-	mu     sync.Mutex
-	runs   map[string][]string // PIDs of the processes that ran each operation
-	paid   map[string]string   // downstream key by operation
-	killed map[string]bool
-	wrong  []string
+	mu         sync.Mutex
+	runs       map[string][]string // PIDs of the processes that ran each operation
+	paid       map[string]string   // downstream key by operation
+	killed     map[string]bool
+	violations []string
 }
 
 // ServeHTTP handles the requests sent by [pay]. An operation may run again only if every process that ran it earlier
@@ -59,7 +59,7 @@ func (b *bank) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/begin" {
 		for _, before := range b.runs[id] {
 			if !b.killed[before] {
-				b.wrong = append(b.wrong,
+				b.violations = append(b.violations,
 					fmt.Sprintf("%s ran again in process %s, although process %s ran it earlier and was not killed",
 						id, process, before))
 			}
@@ -68,7 +68,7 @@ func (b *bank) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if known, ok := b.paid[id]; ok && known != key {
-		b.wrong = append(b.wrong, id+" was paid a second time with a different key")
+		b.violations = append(b.violations, id+" was paid a second time with a different key")
 	}
 	b.paid[id] = key
 }
@@ -83,7 +83,7 @@ type chaosTest struct {
 	bank     *bank
 	members  []*subprocess.Process
 	sent     int
-	dice     *mathrand.Rand
+	rng      *mathrand.Rand
 }
 
 func TestChaos(t *testing.T) {
@@ -94,10 +94,10 @@ func TestChaos(t *testing.T) {
 			s := newChaosTest(t, protocol)
 			s.join()
 			s.join()
-			for end := time.Now().Add(lasts); time.Now().Before(end); {
-				s.change()
+			for end := time.Now().Add(testDuration); time.Now().Before(end); {
+				s.disruptGroup()
 				for pause := time.Now().Add(
-					time.Duration(s.dice.IntN(3000)) * time.Millisecond); time.Now().Before(pause); {
+					time.Duration(s.rng.IntN(3000)) * time.Millisecond); time.Now().Before(pause); {
 					s.send(20)
 					<-time.After(200 * time.Millisecond)
 				}
@@ -121,7 +121,7 @@ func newChaosTest(t *testing.T, protocol string) *chaosTest {
 		t: t, protocol: protocol, name: "chaos-" + rand.Text(),
 		bank: &bank{runs: map[string][]string{}, paid: map[string]string{}, killed: map[string]bool{}},
 	}
-	s.dice = mathrand.New(mathrand.NewPCG(basetest.FirstSeed(t), 1))
+	s.rng = mathrand.New(mathrand.NewPCG(basetest.FirstSeed(t), 1))
 	cloud, err := awstest.New().Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -136,8 +136,8 @@ func newChaosTest(t *testing.T, protocol string) *chaosTest {
 	}
 	counter := httptest.NewServer(s.bank)
 	t.Cleanup(counter.Close)
-	s.env = append(os.Environ(), asMember+"="+protocol,
-		byBrokers+"="+brokers, byName+"="+s.name, byBank+"="+counter.URL,
+	s.env = append(os.Environ(), envProtocol+"="+protocol,
+		envBrokers+"="+brokers, envName+"="+s.name, envBank+"="+counter.URL,
 		"AWS_ENDPOINT_URL="+cloud.URL(), "AWS_REGION=us-east-1",
 		"AWS_ACCESS_KEY_ID=chaos", "AWS_SECRET_ACCESS_KEY=chaos")
 	// Retry indefinitely, because a busy broker can report a new topic as unknown for several seconds.
@@ -199,13 +199,13 @@ func (ct *chaosTest) signal(p *subprocess.Process, sig syscall.Signal) {
 	}
 }
 
-// change may stop, kill or pause a random member, and may then start new members.
-func (ct *chaosTest) change() {
+// disruptGroup may stop, kill or pause a random member, and may then start new members.
+func (ct *chaosTest) disruptGroup() {
 	ct.t.Helper()
-	i := ct.dice.IntN(len(ct.members))
+	i := ct.rng.IntN(len(ct.members))
 	p := ct.members[i]
 	gone := func() { ct.members = append(ct.members[:i], ct.members[i+1:]...) }
-	switch ct.dice.IntN(4) {
+	switch ct.rng.IntN(4) {
 	case 0:
 		ct.signal(p, syscall.SIGTERM)
 		gone()
@@ -217,11 +217,11 @@ func (ct *chaosTest) change() {
 		gone()
 	case 2:
 		ct.signal(p, syscall.SIGSTOP)
-		time.AfterFunc(time.Duration(2000+ct.dice.IntN(5000))*time.Millisecond, func() {
+		time.AfterFunc(time.Duration(2000+ct.rng.IntN(5000))*time.Millisecond, func() {
 			_ = p.Signal(syscall.SIGCONT)
 		})
 	}
-	for len(ct.members) < 2 || len(ct.members) < most && ct.dice.IntN(3) == 0 {
+	for len(ct.members) < 2 || len(ct.members) < maxMembers && ct.rng.IntN(3) == 0 {
 		ct.join()
 	}
 }
@@ -261,7 +261,7 @@ func (ct *chaosTest) drain() {
 	}
 	ct.bank.mu.Lock()
 	defer ct.bank.mu.Unlock()
-	for _, w := range ct.bank.wrong {
+	for _, w := range ct.bank.violations {
 		ct.t.Error(w)
 	}
 	again := 0

@@ -27,32 +27,32 @@ import (
 
 // These environment variables and settings configure a group member.
 const (
-	asMember  = "KAFKACHAOS_MEMBER" // the group's protocol
-	byBrokers = "KAFKACHAOS_BROKERS"
-	byName    = "KAFKACHAOS_NAME" // name of the consumer group and the topic
-	byBank    = "KAFKACHAOS_BANK"
-	table     = "chaos"
-	lease     = 15 * time.Second // longer than any pause, so that a live worker never loses its claim
+	envProtocol = "KAFKACHAOS_MEMBER" // the group's protocol
+	envBrokers  = "KAFKACHAOS_BROKERS"
+	envName     = "KAFKACHAOS_NAME" // name of the consumer group and the topic
+	envBank     = "KAFKACHAOS_BANK"
+	table       = "chaos"
+	lease       = 15 * time.Second // longer than any pause, so that a live worker never loses its claim
 )
 
 // TestMain runs a worker instead of the tests if the binary was started as a group member.
 func TestMain(m *testing.M) {
-	protocol := os.Getenv(asMember)
+	protocol := os.Getenv(envProtocol)
 	if protocol == "" {
 		os.Exit(m.Run())
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	if err := member(ctx, protocol); err != nil {
+	if err := runMember(ctx, protocol); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1) //nolint:gocritic // the deferred call is not needed on exit
 	}
 }
 
-func member(ctx context.Context, protocol string) error {
-	name := os.Getenv(byName)
+func runMember(ctx context.Context, protocol string) error {
+	name := os.Getenv(envName)
 	cfg := kafka.Config{
-		Brokers: strings.Split(os.Getenv(byBrokers), ","), Group: name,
+		Brokers: strings.Split(os.Getenv(envBrokers), ","), Group: name,
 		DeadLetter: name + ".dead",
 		Options:    []kgo.Opt{kgo.RebalanceTimeout(5 * time.Second)},
 		Logger:     slog.New(slog.NewTextHandler(os.Stderr, nil)),
@@ -87,7 +87,7 @@ func callBank(ctx context.Context, op *dedupe.Operation, key string) error {
 	for _, path := range []string{"/begin", "/pay"} {
 		q := url.Values{"id": {op.Key().ID}, "key": {key}, "process": {strconv.Itoa(os.Getpid())}}
 		req, err := http.NewRequestWithContext(context.WithoutCancel(ctx),
-			http.MethodPost, os.Getenv(byBank)+path+"?"+q.Encode(), nil)
+			http.MethodPost, os.Getenv(envBank)+path+"?"+q.Encode(), nil)
 		if err != nil {
 			return err
 		}

@@ -9,7 +9,7 @@ import (
 
 // The table must cover every kill point and every fault. It may expect a step to take effect twice only if the provider
 // ignores keys and either the recovery is AtLeastOnce or a request exceeds the maximum latency.
-func TestTable(t *testing.T) {
+func TestTableCoversEveryKillPointAndFault(t *testing.T) {
 	t.Parallel()
 	points, faults, names := map[killpoint.Point]bool{}, map[fault]bool{}, map[string]bool{}
 	for _, r := range table() {

@@ -23,13 +23,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// atOnce is the number of test cases that run in parallel. It can be high because they spend most of their time waiting
+// parallelism is the number of test cases that run in parallel. It can be high because they spend most of their time waiting
 // for leases to expire.
-const atOnce = "24"
+const parallelism = "24"
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	if err := flag.Set("test.parallel", atOnce); err != nil {
+	if err := flag.Set("test.parallel", parallelism); err != nil {
 		panic(err)
 	}
 	os.Exit(m.Run())
@@ -39,7 +39,7 @@ func TestMain(m *testing.M) {
 // and the final record against the table.
 func TestKillPoints(t *testing.T) {
 	t.Parallel()
-	place := newPlace(t)
+	place := newTestEnv(t)
 	for _, r := range table() {
 		t.Run(r.String(), func(t *testing.T) {
 			t.Parallel()
@@ -49,14 +49,14 @@ func TestKillPoints(t *testing.T) {
 			w.send(ctx, t)
 			for _, at := range []kill{r.kill, r.then} {
 				if at.point != 0 {
-					w.dies(ctx, t, r.env(at))
+					w.runUntilKilled(ctx, t, r.env(at))
 				}
 			}
-			end := w.survivor(t)
+			end := w.startHealthyWorker(t)
 			rec := w.awaitOutcome(ctx, t)
-			w.arrived(ctx, t)
+			w.awaitDelayedRequests(ctx, t)
 			end()
-			w.compare(ctx, t, rec)
+			w.checkExpectations(ctx, t, rec)
 		})
 	}
 }
@@ -65,7 +65,7 @@ const key = "order-1"
 
 func (h *harness) send(ctx context.Context, t *testing.T) {
 	t.Helper()
-	reference := "inv-1" + h.row.fault.word()
+	reference := "inv-1" + h.row.fault.referenceSuffix()
 	if h.row.declines {
 		reference += "-declined"
 	}
@@ -102,8 +102,8 @@ func (h *harness) client() *fakebank.Client {
 	return fakebank.NewClient(h.provider, 10*time.Second, nil)
 }
 
-// arrived waits until the provider has no delayed requests pending.
-func (h *harness) arrived(ctx context.Context, t *testing.T) {
+// awaitDelayedRequests waits until the provider has no delayed requests pending.
+func (h *harness) awaitDelayedRequests(ctx context.Context, t *testing.T) {
 	t.Helper()
 	if h.row.fault == 0 {
 		return
@@ -158,8 +158,8 @@ func (h *harness) empty(ctx context.Context, t *testing.T, queue string) bool {
 	return true
 }
 
-// compare checks the record, effects and messages against the test case's expectations.
-func (h *harness) compare(ctx context.Context, t *testing.T, rec store.Record) {
+// checkExpectations checks the record, effects and messages against the test case's expectations.
+func (h *harness) checkExpectations(ctx context.Context, t *testing.T, rec store.Record) {
 	t.Helper()
 	check := func(what string, got, want int) {
 		if got != want {

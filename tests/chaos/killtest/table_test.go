@@ -217,8 +217,8 @@ const (
 // String returns the fault's name as used in subtest names.
 func (f fault) String() string { return [...]string{"none", "timeout", "late", "too-late"}[f] }
 
-// word returns the payment reference suffix that triggers this fault in the provider.
-func (f fault) word() string { return [...]string{"", "-timeout", "-late", "-late"}[f] }
+// referenceSuffix returns the payment reference suffix that triggers this fault in the provider.
+func (f fault) referenceSuffix() string { return [...]string{"", "-timeout", "-late", "-late"}[f] }
 
 // hold returns how long the provider delays the request or response.
 func (f fault) hold() time.Duration {

@@ -59,7 +59,7 @@ type harness struct {
 func newHarness(t *testing.T, fifo bool) *harness {
 	t.Helper()
 	h := &harness{
-		T: t, endpoint: need(t, "CLAIMONCE_LAMBDA_ENDPOINT"), name: "refunds-" + rand.Text(), fifo: fifo,
+		T: t, endpoint: requireEnv(t, "CLAIMONCE_LAMBDA_ENDPOINT"), name: "refunds-" + rand.Text(), fifo: fifo,
 		log: filepath.Join(t.TempDir(), "log"), bank: newBank(t),
 	}
 	cfg := aws.Config{
@@ -82,7 +82,7 @@ func newHarness(t *testing.T, fifo bool) *harness {
 	return h
 }
 
-func need(t *testing.T, variable string) string {
+func requireEnv(t *testing.T, variable string) string {
 	t.Helper()
 	if os.Getenv(variable) == "" {
 		t.Fatalf("%s is not set: run bash .ci/run faults/lambda", variable)
@@ -111,7 +111,7 @@ func (h *harness) bootstrap() string {
 	return fmt.Sprintf(`#!/bin/sh
 export DEMO=1 BANK_URL=%s/$$ QUEUE_URL=%s CLAIMONCE_TABLE=%s AWS_ENDPOINT_URL=%s
 exec %q >>%q 2>&1
-`, h.bank.url, h.url, h.name, h.endpoint, need(h.T, "CLAIMONCE_LAMBDA_EXAMPLE"), h.log)
+`, h.bank.url, h.url, h.name, h.endpoint, requireEnv(h.T, "CLAIMONCE_LAMBDA_EXAMPLE"), h.log)
 }
 
 // send sends the orders in a single call so that they arrive in one batch. Each order's name is its idempotency key.
@@ -157,7 +157,7 @@ func (h *harness) state(order string) store.State {
 	return must(h.records.Load(h.Context(), store.Key{Operation: "refund", ID: order})).State
 }
 
-func (h *harness) until(what string, done func() bool) {
+func (h *harness) waitFor(what string, done func() bool) {
 	began := time.Now()
 	for !done() {
 		if time.Since(began) > 3*time.Minute {
@@ -288,7 +288,7 @@ func (h *harness) startEmulator() emulator {
 	bootstrap := filepath.Join(h.TempDir(), "bootstrap")
 	must(0, os.WriteFile(bootstrap, []byte(h.bootstrap()), 0o600))
 	e, runtimeAPI := emulator{h, freeAddress()}, freeAddress()
-	cmd := exec.CommandContext(h.Context(), need(h.T, "CLAIMONCE_LAMBDA_RIE"),
+	cmd := exec.CommandContext(h.Context(), requireEnv(h.T, "CLAIMONCE_LAMBDA_RIE"),
 		"--runtime-interface-emulator-address", e.address, "--runtime-api-address", runtimeAPI, "/bin/sh", bootstrap)
 	cmd.Env = []string{
 		"AWS_REGION=us-east-1", "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test",
@@ -299,7 +299,7 @@ func (h *harness) startEmulator() emulator {
 	must(0, cmd.Start())
 	h.Cleanup(func() { _ = cmd.Wait() })
 	for _, address := range []string{e.address, runtimeAPI} {
-		h.until("the emulator to listen", func() bool { return listens(address) })
+		h.waitFor("the emulator to listen", func() bool { return listens(address) })
 		// By default the emulator listens on all interfaces, which on Linux includes 127.0.0.2.
 		if listens(strings.Replace(address, "127.0.0.1", "127.0.0.2", 1)) {
 			h.Fatalf("the emulator is listening on addresses other than %s", address)

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestEachRefundIsPaidOnceBehindAMapping(t *testing.T) {
+func TestEachRefundIsPaidOnceWithEventSourceMapping(t *testing.T) {
 	t.Parallel()
 	for _, fifo := range []bool{false, true} {
 		for _, reports := range []bool{false, true} {
@@ -25,19 +25,19 @@ func TestEachRefundIsPaidOnceBehindAMapping(t *testing.T) {
 	}
 }
 
-func TestEachRefundIsPaidOnceUnderAWSsEmulator(t *testing.T) {
+func TestEachRefundIsPaidOnceOnRuntimeEmulator(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, false)
 	h.payThroughFaults(h.startEmulator().poll)
 }
 
-func TestAScheduleCompletesARefundWhoseMessageIsGone(t *testing.T) {
+func TestScheduledInvocationCompletesRefundWithoutRedelivery(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, false)
 	e := h.startEmulator()
 	h.send(killedAfterPaying)
-	h.until("the crash", func() bool { e.poll(); return h.bank.hasInjected(killedAfterPaying) })
-	h.until("a scheduled run to complete the record", func() bool { // The queue is no longer polled.
+	h.waitFor("the crash", func() bool { e.poll(); return h.bank.hasInjected(killedAfterPaying) })
+	h.waitFor("a scheduled run to complete the record", func() bool { // The queue is no longer polled.
 		e.invoke(object{"detail-type": "Scheduled Event", "source": "aws.events"})
 		return h.state(killedAfterPaying) == store.StateCompleted
 	})
@@ -57,7 +57,7 @@ func (h *harness) payThroughFaults(poll func()) {
 	var want []string
 	for _, orders := range rounds {
 		h.send(orders...)
-		h.until("an empty queue after "+strings.Join(orders, ", "), func() bool { poll(); return h.isEmpty() })
+		h.waitFor("an empty queue after "+strings.Join(orders, ", "), func() bool { poll(); return h.isEmpty() })
 		for _, order := range orders {
 			if order != "declined" && !slices.Contains(want, order) {
 				want = append(want, order)
@@ -67,7 +67,7 @@ func (h *harness) payThroughFaults(poll func()) {
 	}
 	for _, fault := range append(faults, unavailableOnce) {
 		// Another process may finish the refund before the emulator has killed the frozen one.
-		h.until("the fault "+fault, func() bool { return h.bank.hasInjected(fault) })
+		h.waitFor("the fault "+fault, func() bool { return h.bank.hasInjected(fault) })
 	}
 	if got := h.deadLetters(); !slices.Equal(got, []string{"declined"}) || h.state("declined") != store.StateFailed {
 		h.Errorf("got dead letters for %q and a %s record, want only the failed decline", got, h.state("declined"))

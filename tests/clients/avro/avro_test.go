@@ -126,7 +126,7 @@ func newTopic(t *testing.T) (_ *kafka.Source, send func(customer, id string, sch
 	}
 }
 
-func TestOrdersSurviveAnOutageOfTheRegistryInOrder(t *testing.T) {
+func TestRegistryOutageNeitherLosesNorReordersMessages(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var shipped workertest.CallOrderLog

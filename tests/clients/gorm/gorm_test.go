@@ -72,7 +72,7 @@ func TestEntryIsBookedOnceDespiteCrashesAndDuplicates(t *testing.T) {
 	}
 }
 
-func TestFailedAttemptNeverDoublesAnEntry(t *testing.T) {
+func TestFailedAttemptNeverDuplicatesAnEntry(t *testing.T) {
 	t.Parallel()
 	errFailed := errors.New("failed")
 	create := func(tx *gorm.DB) error { return tx.Create(&Entry{Amount: 80}).Error }

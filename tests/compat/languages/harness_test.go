@@ -26,8 +26,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// patience is a generous timeout that only keeps a failing test from hanging.
-const patience = 2 * time.Minute
+// workerTimeout is a generous timeout that only keeps a failing test from hanging.
+const workerTimeout = 2 * time.Minute
 
 type refund struct {
 	Order string `json:"order"`
@@ -35,8 +35,8 @@ type refund struct {
 	Note  string `json:"note"`
 }
 
-// A site holds a queue, its dead-letter queue and a table, and records the refunds that workers pay.
-type site struct {
+// A fixture holds a queue, its dead-letter queue and a table, and records the refunds that workers pay.
+type fixture struct {
 	t     *testing.T
 	env   []string // environment variables for the producers and the CLI
 	sqs   *awssqs.Client
@@ -46,7 +46,7 @@ type site struct {
 	paid  []refund
 }
 
-func newSite(t *testing.T) *site {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	server := httptest.NewServer(awstest.New())
 	t.Cleanup(server.Close)
@@ -54,7 +54,7 @@ func newSite(t *testing.T) *site {
 		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		BaseEndpoint: &server.URL,
 	}
-	s := &site{t: t, sqs: awssqs.NewFromConfig(cfg), table: dynamodb.NewFromConfig(cfg)}
+	s := &fixture{t: t, sqs: awssqs.NewFromConfig(cfg), table: dynamodb.NewFromConfig(cfg)}
 	home := t.TempDir() // Keep the developer's own AWS configuration out of the test.
 	s.env = []string{
 		"PATH=" + os.Getenv("PATH"), "HOME=" + home, "CLAIMONCE_AUDIT_FILE=" + filepath.Join(home, "audit.jsonl"),
@@ -73,14 +73,14 @@ func newSite(t *testing.T) *site {
 	return s
 }
 
-func (s *site) must(err error) {
+func (s *fixture) must(err error) {
 	s.t.Helper()
 	if err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-func (s *site) createQueue(name string, attributes map[string]string) (url string) {
+func (s *fixture) createQueue(name string, attributes map[string]string) (url string) {
 	s.t.Helper()
 	out, err := s.sqs.CreateQueue(s.t.Context(), &awssqs.CreateQueueInput{QueueName: &name, Attributes: attributes})
 	s.must(err)
@@ -89,7 +89,7 @@ func (s *site) createQueue(name string, attributes map[string]string) (url strin
 
 // tool returns the path in the given environment variable. If the variable is unset, the test fails in CI and is
 // skipped elsewhere.
-func (s *site) tool(variable string) string {
+func (s *fixture) tool(variable string) string {
 	s.t.Helper()
 	path := os.Getenv(variable)
 	if path == "" && os.Getenv("CI") == "true" {
@@ -100,7 +100,7 @@ func (s *site) tool(variable string) string {
 	return path
 }
 
-func (s *site) run(program string, args ...string) {
+func (s *fixture) run(program string, args ...string) {
 	s.t.Helper()
 	cmd := exec.CommandContext(s.t.Context(), program, args...)
 	cmd.Env = s.env
@@ -109,14 +109,14 @@ func (s *site) run(program string, args ...string) {
 	}
 }
 
-func (s *site) python(script, argument string) {
+func (s *fixture) python(script, argument string) {
 	s.t.Helper()
 	s.run(s.tool("CLAIMONCE_PYTHON"), script, s.queue, argument)
 }
 
 // node runs a Node script. It first copies the script next to the pinned node_modules, because Node resolves imports
 // relative to the script.
-func (s *site) node(script, argument string) {
+func (s *fixture) node(script, argument string) {
 	s.t.Helper()
 	folder := s.t.TempDir()
 	s.must(os.Symlink(s.tool("CLAIMONCE_NODE_MODULES"), filepath.Join(folder, "node_modules")))
@@ -126,15 +126,15 @@ func (s *site) node(script, argument string) {
 	s.run("node", filepath.Join(folder, script), s.queue, argument)
 }
 
-func (s *site) redriveRejected() {
+func (s *fixture) redriveRejected() {
 	s.t.Helper()
 	s.run(s.tool("CLAIMONCE_COMMAND"), "redrive", "--operation", "refund", "--queue", "refunds", "--invalid", "--yes")
 }
 
-// work runs a worker until it has settled n messages, and returns their events. change may be nil.
-func (s *site) work(n int, change func(*consumer.Config)) (events []consumer.Event) {
+// runWorker runs a worker until it has settled n messages, and returns their events. change may be nil.
+func (s *fixture) runWorker(n int, change func(*consumer.Config)) (events []consumer.Event) {
 	s.t.Helper()
-	ctx, stop := context.WithTimeout(s.t.Context(), patience)
+	ctx, stop := context.WithTimeout(s.t.Context(), workerTimeout)
 	defer stop()
 	source, err := sqs.New(s.sqs, s.queue, sqs.Config{WaitTime: time.Second})
 	s.must(err)
@@ -169,7 +169,7 @@ func (s *site) work(n int, change func(*consumer.Config)) (events []consumer.Eve
 }
 
 // deadLetterDetail expects exactly one dead letter and returns its detail attribute. The message stays in the queue.
-func (s *site) deadLetterDetail() string {
+func (s *fixture) deadLetterDetail() string {
 	s.t.Helper()
 	out, err := s.sqs.ReceiveMessage(s.t.Context(), &awssqs.ReceiveMessageInput{
 		QueueUrl: &s.dead, MaxNumberOfMessages: 10, MessageAttributeNames: []string{"All"},

@@ -29,7 +29,7 @@ func row(id int, note string) string {
 	return fmt.Sprintf(format, id, note, time.Now().Unix())
 }
 
-func (s *site) wantPaid(want ...refund) {
+func (s *fixture) wantPaid(want ...refund) {
 	s.t.Helper()
 	slices.SortFunc(s.paid, func(a, b refund) int { return strings.Compare(a.Order, b.Order) })
 	if !slices.Equal(s.paid, want) {
@@ -37,7 +37,7 @@ func (s *site) wantPaid(want ...refund) {
 	}
 }
 
-func (s *site) wantAcked(events []consumer.Event) {
+func (s *fixture) wantAcked(events []consumer.Event) {
 	s.t.Helper()
 	if len(events) == 0 {
 		s.t.Error("got no events, want at least one ack")
@@ -51,9 +51,9 @@ func (s *site) wantAcked(events []consumer.Event) {
 
 // wantRejected runs a worker with default settings on one message and checks that the message is dead-lettered with the
 // given reason and advice.
-func (s *site) wantRejected(reason, advice string) {
+func (s *fixture) wantRejected(reason, advice string) {
 	s.t.Helper()
-	if e := s.work(1, nil)[0]; e.Reason != reason {
+	if e := s.runWorker(1, nil)[0]; e.Reason != reason {
 		s.t.Fatalf("got %+v, want a dead letter for %s", e, reason)
 	}
 	if detail := s.deadLetterDetail(); !strings.Contains(detail, advice) {
@@ -64,23 +64,23 @@ func (s *site) wantRejected(reason, advice string) {
 // The JSON from the two producers differs in field order, whitespace and escaping.
 func TestPythonAndNodeSendTheSameRequest(t *testing.T) {
 	t.Parallel()
-	s := newSite(t)
+	s := newFixture(t)
 	for _, stored := range []string{row(17, "null"), row(18, `"a gift"`)} {
 		s.python("refund.py", stored)
 		s.node("refund.mjs", stored)
 	}
-	s.wantAcked(s.work(4, nil))
+	s.wantAcked(s.runWorker(4, nil))
 	s.wantPaid(theRefund(), refund{Order: "café-18", Cents: 1200, Note: "a gift"})
 }
 
-func takeAnyKey(cfg *consumer.Config) {
+func acceptAnyKey(cfg *consumer.Config) {
 	cfg.Key = consumer.KeyFunc(func(_ context.Context, m *queue.Message) (key string, ignore bool, err error) {
 		key, _, err = m.Attribute("Idempotency-Key")
 		return key, false, err
 	})
 }
 
-func takeUTCWithoutAZone(cfg *consumer.Config) {
+func assumeUTC(cfg *consumer.Config) {
 	cfg.CreatedAt = consumer.CreatedAtFunc(func(_ context.Context, m *queue.Message) (time.Time, error) {
 		text, found, err := m.Attribute("Operation-Created-At")
 		if !found || err != nil {
@@ -99,64 +99,64 @@ func TestRejectedMessageRunsOnceAfterTheWorkerIsChangedAsAdvised(t *testing.T) {
 		reason, advice string
 		change         func(*consumer.Config)
 	}{
-		"key in quotes":       {deadletter.MalformedKey, "KeyFunc", takeAnyKey},
-		"time without a zone": {deadletter.MalformedCreatedAt, "has no time zone", takeUTCWithoutAZone},
+		"key in quotes":       {deadletter.MalformedKey, "KeyFunc", acceptAnyKey},
+		"time without a zone": {deadletter.MalformedCreatedAt, "has no time zone", assumeUTC},
 	} {
 		t.Run(mistake, func(t *testing.T) {
 			t.Parallel()
-			s := newSite(t)
+			s := newFixture(t)
 			s.python("mistakes.py", mistake)
 			s.wantRejected(c.reason, c.advice)
 			s.wantPaid()
 			s.redriveRejected()
-			s.wantAcked(s.work(1, c.change))
+			s.wantAcked(s.runWorker(1, c.change))
 			s.wantPaid(theRefund())
 			s.python("mistakes.py", mistake) // The producer's retry is a duplicate.
-			s.wantAcked(s.work(1, c.change))
+			s.wantAcked(s.runWorker(1, c.change))
 			s.wantPaid(theRefund())
 		})
 	}
 }
 
-func TestAdviceForAKeyLeavesValidKeysAsTheyAre(t *testing.T) {
+func TestRecommendedKeyFuncDoesNotChangeValidKeys(t *testing.T) {
 	t.Parallel()
-	s := newSite(t)
-	for _, change := range []func(*consumer.Config){nil, takeAnyKey} {
+	s := newFixture(t)
+	for _, change := range []func(*consumer.Config){nil, acceptAnyKey} {
 		s.python("refund.py", row(17, "null"))
-		s.wantAcked(s.work(1, change))
+		s.wantAcked(s.runWorker(1, change))
 	}
 	s.wantPaid(theRefund())
 }
 
 func TestResendWithAZoneRunsOnceEvenIfItsDeadLetterIsRedriven(t *testing.T) {
 	t.Parallel()
-	s := newSite(t)
+	s := newFixture(t)
 	s.python("mistakes.py", "time without a zone")
 	s.wantRejected(deadletter.MalformedCreatedAt, "keep the key")
 	s.python("refund.py", row(17, "null"))
 	s.redriveRejected()
-	s.wantAcked(s.work(2, takeUTCWithoutAZone))
+	s.wantAcked(s.runWorker(2, assumeUTC))
 	s.wantPaid(theRefund())
 }
 
-func TestRetryThatAddsANullIsRejectedAndPassesWithoutIt(t *testing.T) {
+func TestRetryIsRejectedOnlyWhenItAddsANullField(t *testing.T) {
 	t.Parallel()
-	s := newSite(t)
+	s := newFixture(t)
 	s.node("refund.mjs", row(17, "null"))
-	s.wantAcked(s.work(1, nil))
+	s.wantAcked(s.runWorker(1, nil))
 	s.python("mistakes.py", "added null")
 	s.wantRejected(deadletter.KeyReuse, "a new key could run it twice, so read docs/runbooks.md#keys-are-reused")
 	s.python("refund.py", row(17, "null"))
-	s.wantAcked(s.work(1, nil))
+	s.wantAcked(s.runWorker(1, nil))
 	s.wantPaid(theRefund())
 }
 
 // The SDKs read different environment variables, so the producers get only the AWS variables from claimonce.env, as
 // they would for a new user.
-func TestFileOfTheLocalServerIsEnoughForBothProducers(t *testing.T) {
+func TestLocalEnvFileConfiguresBothProducers(t *testing.T) {
 	t.Parallel()
 	folder := t.TempDir()
-	s := &site{t: t, env: []string{"PATH=" + os.Getenv("PATH"), "HOME=" + folder}}
+	s := &fixture{t: t, env: []string{"PATH=" + os.Getenv("PATH"), "HOME=" + folder}}
 	s.serveLocally(folder)
 
 	script := `source "$0" && echo "$QUEUE_URL" && env | grep ^AWS_`
@@ -173,7 +173,7 @@ func TestFileOfTheLocalServerIsEnoughForBothProducers(t *testing.T) {
 }
 
 // serveLocally runs setup -local until the test ends. It returns once claimonce.env is in the folder.
-func (s *site) serveLocally(folder string) {
+func (s *fixture) serveLocally(folder string) {
 	s.t.Helper()
 	server := exec.CommandContext(s.t.Context(), s.tool("CLAIMONCE_SETUP"), "-local", "-port", "0")
 	server.Dir, server.Env = folder, s.env

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	warmUp  = 20 // minutes before the incident begins
-	lasting = 10 // minutes for which the alert must keep firing after its deadline
+	warmUp        = 20 // minutes before the incident begins
+	keepFiringFor = 10 // minutes for which the alert must keep firing after its deadline
 )
 
 func TestMain(m *testing.M) {
@@ -41,7 +41,7 @@ type recording struct {
 
 // record runs a scenario and records its metrics and alarms. It stops the given number of minutes after the incident
 // begins or, for a single-operation row, after the operation is listed.
-func record(t *testing.T, on platform, p play, r row, minutes int) (rec recording) {
+func record(t *testing.T, on platform, p scenario, r row, minutes int) (rec recording) {
 	t.Helper()
 	alarms := pagingAlarms(t, on)
 	rec.alarms = map[string][]int{}
@@ -87,7 +87,7 @@ func (rec *recording) tick(w *harness, alarms map[string]alarmtest.Alarm) {
 	}
 }
 
-func TestEachRowOfTheTableHasAPlay(t *testing.T) {
+func TestEveryCoverageRowHasAScenario(t *testing.T) {
 	t.Parallel()
 	rows := table(t)
 	for name := range rows {
@@ -102,19 +102,19 @@ func TestEachRowOfTheTableHasAPlay(t *testing.T) {
 	}
 }
 
-func TestEachWayToBeStuckPagesInTime(t *testing.T) {
+func TestEveryIncidentPagesWithinItsDeadline(t *testing.T) {
 	t.Parallel()
 	for name, r := range table(t) {
 		for on, promise := range r.promises {
 			t.Run(name+"/"+platforms[on], func(t *testing.T) {
 				t.Parallel()
-				if promise.ofPrometheus() {
+				if promise.isPrometheus() {
 					needPromtool(t)
 				}
-				rec := record(t, on, incidents[name], r, promise.minutes+lasting)
+				rec := record(t, on, incidents[name], r, promise.minutes+keepFiringFor)
 				deadline := rec.from + promise.minutes
 				t.Logf("the alert deadline is measured from minute %d of the incident", rec.from-warmUp)
-				if promise.ofPrometheus() {
+				if promise.isPrometheus() {
 					evaluate(t, rec, noPageUntil(warmUp), pages(promise.alert, deadline, rec.minutes))
 					return
 				}
@@ -129,9 +129,9 @@ func TestEachWayToBeStuckPagesInTime(t *testing.T) {
 	}
 }
 
-func TestOrdinaryLifePagesNobody(t *testing.T) {
+func TestNormalOperationDoesNotPage(t *testing.T) {
 	t.Parallel()
-	for name, p := range calm {
+	for name, p := range benignScenarios {
 		for on, platform := range platforms {
 			if on == onLambda && (name == scaleToZero || name == oneFailing) {
 				continue
@@ -150,12 +150,12 @@ func TestOrdinaryLifePagesNobody(t *testing.T) {
 	}
 }
 
-func TestOneExhaustedJobMakesATicketAndNoPage(t *testing.T) {
+func TestSingleExhaustedJobRaisesTicketWithoutPaging(t *testing.T) {
 	t.Parallel()
 	for on, platform := range platforms {
 		t.Run(platform, func(t *testing.T) {
 			t.Parallel()
-			rec := record(t, on, play{prepare: (*harness).runJobs, begin: alone(fails)}, row{}, 60)
+			rec := record(t, on, scenario{prepare: (*harness).runJobs, begin: sendOnly(fails)}, row{}, 60)
 			if len(rec.alarms) > 0 {
 				t.Errorf("got alarms at minutes %v, want none", rec.alarms)
 			}
@@ -174,7 +174,7 @@ func TestOneExhaustedJobMakesATicketAndNoPage(t *testing.T) {
 	}
 }
 
-func TestDeadLettersBeforeTheFirstScrapePage(t *testing.T) {
+func TestDeadLettersBeforeFirstScrapeTriggerAPage(t *testing.T) {
 	t.Parallel()
 	needPromtool(t)
 	for name, instance := range map[string]string{"a new instance": "pod-1", "the same instance": "pod-0"} {
@@ -182,7 +182,7 @@ func TestDeadLettersBeforeTheFirstScrapePage(t *testing.T) {
 			t.Parallel()
 			// Two dead letters are below the paging threshold, so the alert fires only if it counts the dead letters of
 			// both processes.
-			rec := record(t, onKafka, play{
+			rec := record(t, onKafka, scenario{
 				prepare: func(w *harness) {
 					w.traffic = 0
 					w.sendMalformed(2)
@@ -199,7 +199,7 @@ func TestDeadLettersBeforeTheFirstScrapePage(t *testing.T) {
 }
 
 // The in-flight alarm is necessary because nothing limits how many messages stay in flight during an outage.
-func TestMessagesOfAnOutageStayInFlight(t *testing.T) {
+func TestMessagesStayInFlightDuringOutage(t *testing.T) {
 	t.Parallel()
 	const backlog = 300
 	synctest.Test(t, func(t *testing.T) {
@@ -249,7 +249,7 @@ func evaluate(t *testing.T, rec recording, wants ...object) {
 	for series, values := range rec.series {
 		name, _, _ := strings.Cut(series, "{")
 		if strings.Contains(rules, name) || strings.HasSuffix(name, "_total") || name == startTime {
-			input = append(input, object{"series": series, "values": notation(values, rec.minutes)})
+			input = append(input, object{"series": series, "values": formatSeries(values, rec.minutes)})
 		}
 	}
 	groups := []string{"claimonce-counters", "claimonce-ratios", "claimonce-pages", "claimonce-tickets"}
@@ -265,9 +265,9 @@ func evaluate(t *testing.T, rec recording, wants ...object) {
 	}
 }
 
-// notation formats a series in promtool's input notation. Like Prometheus, it marks the series as stale at the first
+// formatSeries formats a series in promtool's input notation. Like Prometheus, it marks the series as stale at the first
 // scrape from which it is missing.
-func notation(values map[int]float64, minutes int) string {
+func formatSeries(values map[int]float64, minutes int) string {
 	var words []string
 	for minute := range minutes + 1 {
 		value, scraped := values[minute]

@@ -22,8 +22,8 @@ func (h *harness) splitTopic() {
 }
 
 // oneUnhealthy returns a scenario that adds a second, faulty worker and traffic from three more tenants.
-func oneUnhealthy(fault func(*harness, *consumer.Config)) play {
-	return play{
+func oneUnhealthy(fault func(*harness, *consumer.Config)) scenario {
+	return scenario{
 		prepare: func(w *harness) {
 			w.recovery = dedupe.AtMostOnce()
 			w.splitTopic()
@@ -40,7 +40,7 @@ func oneUnhealthy(fault func(*harness, *consumer.Config)) play {
 	}
 }
 
-func oneWorkerGets(fault string) play {
+func oneWorkerGets(fault string) scenario {
 	return oneUnhealthy(func(w *harness, cfg *consumer.Config) {
 		cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, r refund) (string, error) {
 			r.Fault = fault
@@ -50,13 +50,13 @@ func oneWorkerGets(fault string) play {
 }
 
 func loseStore(w *harness, cfg *consumer.Config) {
-	own := &records{Store: w.records.Store}
+	own := &faultyStore{Store: w.records.Store}
 	own.down.Store(true)
 	cfg.Store = own
 }
 
 // inFleet returns a copy of p that runs with three workers.
-func inFleet(p play) play {
+func inFleet(p scenario) scenario {
 	p.prepare = func(w *harness) {
 		w.splitTopic()
 		w.start()
@@ -92,12 +92,12 @@ const (
 	slowedPage   = `{alertname="ClaimonceNeedsAttention", cause="slowed"}`
 )
 
-func TestPagesNameTheCauseAndNothingElse(t *testing.T) {
+func TestOnlyAlertsForTheActualCauseFire(t *testing.T) {
 	t.Parallel()
 	needPromtool(t)
-	outage := play{each: func(w *harness) { w.bankDown.Store(w.minute < warmUp+14) }}
+	outage := scenario{each: func(w *harness) { w.bankDown.Store(w.minute < warmUp+14) }}
 	for name, c := range map[string]struct {
-		play
+		scenario
 		want []string
 	}{
 		"provider down for one worker":     {oneWorkerGets(unavailable), []string{handlerPage}},
@@ -110,7 +110,7 @@ func TestPagesNameTheCauseAndNothingElse(t *testing.T) {
 		for _, on := range []platform{onSQS, onKafka} {
 			t.Run(name+"/"+platforms[on], func(t *testing.T) {
 				t.Parallel()
-				rec := record(t, on, c.play, row{}, 25)
+				rec := record(t, on, c.scenario, row{}, 25)
 				evaluate(t, rec, onlyPages(rec, c.want...))
 			})
 		}
@@ -118,13 +118,13 @@ func TestPagesNameTheCauseAndNothingElse(t *testing.T) {
 }
 
 // The alert must not blame the worker, because stopping it would only move the bad messages to another worker.
-func TestBadMessagesDoNotBlameTheirWorker(t *testing.T) {
+func TestBadMessagesDoNotTriggerUnhealthyWorkerAlert(t *testing.T) {
 	t.Parallel()
 	needPromtool(t)
 	for name, messages := range map[string]int{"a poison message": 1, "a bad tenant": 10} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			rec := record(t, onKafka, play{begin: func(w *harness) {
+			rec := record(t, onKafka, scenario{begin: func(w *harness) {
 				healthy := w.broker
 				w.broker = newTopic(w.t, 1) // Simulates a partition that contains only the bad messages.
 				w.t.Cleanup(w.stopAll)
@@ -137,12 +137,12 @@ func TestBadMessagesDoNotBlameTheirWorker(t *testing.T) {
 	}
 }
 
-func TestOutagePagesWithoutAGapWhileMessagesChangeWorkers(t *testing.T) {
+func TestOutageAlertKeepsFiringAsMessagesMoveBetweenWorkers(t *testing.T) {
 	t.Parallel()
 	needPromtool(t)
-	for name, p := range map[string]play{
-		"one message": {begin: alone(unavailable)},
-		"Retry-After": {begin: alone(limited)},
+	for name, p := range map[string]scenario{
+		"one message": {begin: sendOnly(unavailable)},
+		"Retry-After": {begin: sendOnly(limited)},
 		"one tenant":  incidents["The provider is down for one tenant"],
 		"the store":   incidents["The store is down"],
 	} {

@@ -69,7 +69,7 @@ type harness struct {
 	t        *testing.T
 	platform platform
 	broker   broker
-	records  *records
+	records  *faultyStore
 	sender   *sender
 	bankDown atomic.Bool
 	recovery dedupe.Recovery
@@ -91,7 +91,7 @@ type harness struct {
 func newHarness(t *testing.T, p platform) *harness {
 	t.Helper()
 	w := &harness{
-		t: t, platform: p, records: &records{Store: memstore.New()}, sender: &sender{},
+		t: t, platform: p, records: &faultyStore{Store: memstore.New()}, sender: &sender{},
 		recovery: dedupe.SameKey(24 * time.Hour), traffic: 2,
 		series: map[string]map[int]float64{}, cloudWatch: alarmtest.SamplesByMetric{},
 	}
@@ -204,15 +204,15 @@ func (h *harness) listed() bool {
 	return false
 }
 
-// records is a store that can simulate several kinds of failure.
-type records struct {
+// faultyStore is a store that can simulate several kinds of failure.
+type faultyStore struct {
 	*memstore.Store
 
 	down, cannotList atomic.Bool
 	unusable         sync.Map // key IDs of the records that cannot be read or written
 }
 
-func (r *records) check(key store.Key) error {
+func (r *faultyStore) check(key store.Key) error {
 	if r.down.Load() {
 		return errBroken
 	}
@@ -222,20 +222,20 @@ func (r *records) check(key store.Key) error {
 	return nil
 }
 
-func (r *records) Describe() store.Capabilities {
+func (r *faultyStore) Describe() store.Capabilities {
 	caps := r.Store.Describe()
 	caps.List = r.List
 	return caps
 }
 
-func (r *records) Load(ctx context.Context, key store.Key) (store.Record, error) {
+func (r *faultyStore) Load(ctx context.Context, key store.Key) (store.Record, error) {
 	if err := r.check(key); err != nil {
 		return store.Record{}, err
 	}
 	return r.Store.Load(ctx, key)
 }
 
-func (r *records) CompareAndSwap(
+func (r *faultyStore) CompareAndSwap(
 	ctx context.Context, key store.Key, e store.Precondition, next store.Record,
 ) (store.Record, error) {
 	if err := r.check(key); err != nil {
@@ -244,7 +244,7 @@ func (r *records) CompareAndSwap(
 	return r.Store.CompareAndSwap(ctx, key, e, next)
 }
 
-func (r *records) List(ctx context.Context, q store.Query) (store.Page, error) {
+func (r *faultyStore) List(ctx context.Context, q store.Query) (store.Page, error) {
 	if r.down.Load() || r.cannotList.Load() {
 		return store.Page{}, errBroken
 	}

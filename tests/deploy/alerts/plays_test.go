@@ -14,15 +14,15 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A play is a set of hooks that modify the baseline, in which one worker handles two messages per minute.
-type play struct {
+// A scenario is a set of hooks that modify the baseline, in which one worker handles two messages per minute.
+type scenario struct {
 	prepare func(*harness) // runs before the worker starts
 	begin   func(*harness) // runs once, after the warm-up
 	each    func(*harness) // runs every minute after begin
 }
 
 // incidents holds a scenario for each row of the coverage table, keyed by the text of the first column.
-var incidents = map[string]play{
+var incidents = map[string]scenario{
 	"Every worker is gone": {begin: (*harness).stopAll},
 	"Workers crash again and again": {
 		begin: func(w *harness) {
@@ -38,7 +38,7 @@ var incidents = map[string]play{
 	},
 	"Every worker is paused":                           {begin: func(w *harness) { w.processes[0].worker.Pause() }},
 	"The provider is down":                             {begin: func(w *harness) { w.bankDown.Store(true) }},
-	"The provider is down, and only one message waits": {begin: alone(unavailable)},
+	"The provider is down, and only one message waits": {begin: sendOnly(unavailable)},
 	"The provider is down for one tenant": {
 		each: func(w *harness) { w.send(1, "globex", unavailable) },
 	},
@@ -86,11 +86,11 @@ var incidents = map[string]play{
 		begin:   func(w *harness) { w.send(1, "acme", timesOut) },
 	},
 	"An outcome is unknown, and the lookup function fails": {
-		prepare: func(w *harness) { w.recovery = reconcile.Lookup(time.Minute, findsNothing) },
+		prepare: func(w *harness) { w.recovery = reconcile.Lookup(time.Minute, failingLookup) },
 		begin:   func(w *harness) { w.send(1, "acme", timesOut) },
 	},
-	"An operation has used up its attempts":         {begin: alone(fails)},
-	"The provider is unavailable for one operation": {begin: alone(unavailable)},
+	"An operation has used up its attempts":         {begin: sendOnly(fails)},
+	"The provider is unavailable for one operation": {begin: sendOnly(unavailable)},
 	"Many jobs use up their attempts, while most succeed": {
 		prepare: func(w *harness) {
 			w.runJobs()
@@ -109,7 +109,7 @@ var incidents = map[string]play{
 	"One operation's outbox messages are unsent": {
 		begin: func(w *harness) {
 			w.sender.down.Store(true)
-			alone("")(w)
+			sendOnly("")(w)
 		},
 	},
 	"A relay's messages are unsent": {
@@ -117,7 +117,7 @@ var incidents = map[string]play{
 			w.sender.down.Store(true)
 			w.traffic = 0
 			key := dedupe.Key{Operation: "order", ID: "o1"}
-			must(0, outbox.Stage(w.t.Context(), serviceAlone(w), key, []dedupe.OutboxMessage{receipt},
+			must(0, outbox.Stage(w.t.Context(), switchToService(w), key, []dedupe.OutboxMessage{receipt},
 				func(expect store.Precondition, next store.Record) (store.Record, error) {
 					return w.records.CompareAndSwap(w.t.Context(), key, expect, next)
 				}))
@@ -126,23 +126,23 @@ var incidents = map[string]play{
 	"An HTTP route or `dedupe.Do` leaves an outcome unknown": {
 		begin: func(w *harness) {
 			w.traffic = 0
-			leaveUnknown(w, serviceAlone(w))
+			leaveUnknown(w, switchToService(w))
 		},
 	},
 }
 
-// serviceAlone replaces the worker with a service that has no consumer.
-func serviceAlone(w *harness) *dedupe.Client {
+// switchToService replaces the worker with a service that has no consumer.
+func switchToService(w *harness) *dedupe.Client {
 	w.stopAll()
 	return w.startService()
 }
 
-func findsNothing(context.Context, reconcile.Query) (id string, found bool, err error) {
+func failingLookup(context.Context, reconcile.Query) (id string, found bool, err error) {
 	return "", false, errBroken
 }
 
-// calm holds the scenarios that must not trigger a page.
-var calm = map[string]play{
+// benignScenarios holds the scenarios that must not trigger a page.
+var benignScenarios = map[string]scenario{
 	"steady traffic": {},
 	"an idle queue":  {begin: func(w *harness) { w.traffic = 0 }},
 	"rolling deploys": {
@@ -180,7 +180,7 @@ var calm = map[string]play{
 		w.traffic = 0
 		w.sendMalformed(1)
 	}},
-	oneFailing: {begin: alone(fails)},
+	oneFailing: {begin: sendOnly(fails)},
 	scaleToZero: {
 		prepare: func(w *harness) { w.scalesToZero = true },
 		begin: func(w *harness) {
@@ -197,8 +197,8 @@ const (
 	oneFailing  = "one failing message on a quiet queue"
 )
 
-// alone returns a hook that stops the regular traffic and sends a single message with the given fault.
-func alone(fault string) func(*harness) {
+// sendOnly returns a hook that stops the regular traffic and sends a single message with the given fault.
+func sendOnly(fault string) func(*harness) {
 	return func(w *harness) {
 		w.traffic = 0
 		w.send(1, "acme", fault)
@@ -208,7 +208,7 @@ func alone(fault string) func(*harness) {
 // abandon simulates a process that is killed during a step. It claims an operation, starts the step, and then
 // permanently loses access to the store.
 func abandon(w *harness) {
-	doomed := &records{Store: w.records.Store}
+	doomed := &faultyStore{Store: w.records.Store}
 	client := must(dedupe.NewClient(doomed, dedupe.Config{Logger: slog.New(slog.DiscardHandler)}))
 	ctx, cancel := context.WithTimeout(w.t.Context(), time.Second)
 	defer cancel()

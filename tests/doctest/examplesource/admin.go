@@ -17,7 +17,7 @@ func (q Queue) Depth(ctx context.Context) (admin.QueueDepth, error) {
 	waiting, inFlight, err := q.Client.Count(ctx, q.Queue)
 	dead, held, deadErr := q.Client.Count(ctx, q.DeadLetters)
 	depth := admin.QueueDepth{Waiting: waiting, InFlight: inFlight, DeadLetters: dead + held}
-	return depth, explain("count", errors.Join(err, deadErr))
+	return depth, wrapError("count", errors.Join(err, deadErr))
 }
 
 // OpenRedriver implements [admin.Queue]. The console may change m.Identity before it calls Send, so the redriven copy
@@ -30,7 +30,7 @@ func (q Queue) OpenRedriver(context.Context) (*admin.Redriver, error) {
 		if err != nil {
 			return err
 		}
-		return explain("redrive", dead.move(ctx, d, q.Queue, d.headersOfCopy(m.Identity)))
+		return wrapError("redrive", dead.move(ctx, d, q.Queue, d.headersForCopy(m.Identity)))
 	}
 	count := func(ctx context.Context) (int64, error) {
 		depth, err := q.Depth(ctx)

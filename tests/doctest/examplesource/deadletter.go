@@ -17,7 +17,7 @@ func (s *Source) deadLetter(ctx context.Context, d *delivery, how queue.Settleme
 	if s.cfg.DeadLetters == "" {
 		return fmt.Errorf("%w: set Config.DeadLetters", queue.ErrNoDeadLetterQueue)
 	}
-	headers := d.headersOfCopy(how.Identity)
+	headers := d.headersForCopy(how.Identity)
 	headers[deadletter.AttributeReason] = how.Reason
 	headers[deadletter.AttributeDetail] = how.Detail
 	headers[deadletter.AttributeAttempts] = strconv.Itoa(how.Attempts)
@@ -41,9 +41,9 @@ func (s *Source) move(ctx context.Context, d *delivery, to string, headers map[s
 	return nil
 }
 
-// headersOfCopy returns the headers for a copy of the message: the producer's headers, the identity, and the original
+// headersForCopy returns the headers for a copy of the message: the producer's headers, the identity, and the original
 // send time. Without that time, a redriven copy would look new and would be paid again if its record had expired.
-func (d *delivery) headersOfCopy(identity string) map[string]string {
+func (d *delivery) headersForCopy(identity string) map[string]string {
 	headers := map[string]string{}
 	maps.Copy(headers, d.Headers)
 	maps.DeleteFunc(headers, func(name, _ string) bool { return strings.HasPrefix(name, deadletter.AttributePrefix) })

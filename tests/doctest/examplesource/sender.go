@@ -39,7 +39,7 @@ func (s Sender) Send(ctx context.Context, d store.OutboxBatch) error {
 		headers[queue.DefaultCreatedAtAttribute] = o.CreatedAt.UTC().Format(time.RFC3339Nano)
 		maps.DeleteFunc(headers, func(_, value string) bool { return value == "" })
 		if _, err := s.Client.Publish(ctx, o.To, headers, o.Body); err != nil {
-			return explain("send to "+o.To, err)
+			return wrapError("send to "+o.To, err)
 		}
 	}
 	return nil

@@ -64,7 +64,7 @@ func (s *Source) Describe() queue.Capabilities {
 
 func (s *Source) check(ctx context.Context) error {
 	_, _, err := s.cfg.Client.Count(ctx, s.cfg.Queue)
-	return explain("check queue "+s.cfg.Queue, err)
+	return wrapError("check queue "+s.cfg.Queue, err)
 }
 
 // Receive implements [queue.Source].
@@ -85,7 +85,7 @@ func (s *Source) Receive(ctx context.Context, limit int) ([]*queue.Message, erro
 		s.held.Store(d, nil)
 		messages = append(messages, d.message())
 	}
-	return messages, explain("receive", err)
+	return messages, wrapError("receive", err)
 }
 
 func (d *delivery) message() *queue.Message {
@@ -106,7 +106,7 @@ func (s *Source) Extend(ctx context.Context, m *queue.Message) error {
 	if err != nil {
 		return err
 	}
-	return explain("extend", s.cfg.Client.Touch(ctx, s.cfg.Queue, d.Receipt, s.cfg.Visibility))
+	return wrapError("extend", s.cfg.Client.Touch(ctx, s.cfg.Queue, d.Receipt, s.cfg.Visibility))
 }
 
 // Settle implements [queue.Source].
@@ -127,7 +127,7 @@ func (s *Source) Settle(ctx context.Context, m *queue.Message, how queue.Settlem
 		err = errors.New("invalid disposition")
 	}
 	s.held.Delete(d) // If settling failed, the message is redelivered after the visibility timeout.
-	return false, explain("settle", err)
+	return false, wrapError("settle", err)
 }
 
 // ack deletes the message. A repeated ack is a no-op, because the broker would reject the receipt the second time.
@@ -164,8 +164,8 @@ func (s *Source) Close(ctx context.Context) error {
 	return nil
 }
 
-// explain adds context to a broker error and maps it to the matching queue error, if any, so the worker can act on it.
-func explain(what string, err error) error {
+// wrapError adds context to a broker error and maps it to the matching queue error, if any, so the worker can act on it.
+func wrapError(what string, err error) error {
 	switch {
 	case err == nil:
 		return nil

@@ -23,7 +23,7 @@ import (
 	"github.com/claimonce/claimonce/tests/doctest/examplesource/broker"
 )
 
-func TestExampleSourceKeepsTheContract(t *testing.T) {
+func TestExampleSourcePassesConformanceSuite(t *testing.T) {
 	t.Parallel()
 	adaptertest.Run(t, adaptertest.Harness{
 		New:                  newQueue,
@@ -72,8 +72,8 @@ func deadLetters(ctx context.Context, client *broker.Client) (all []adaptertest.
 	return all, err
 }
 
-// A shop is a test fixture whose queue starts with one refund message. Its handler sends a receipt for each refund.
-type shop struct {
+// A refundEnv is a test fixture whose queue starts with one refund message. Its handler sends a receipt for each refund.
+type refundEnv struct {
 	t       *testing.T
 	cfg     examplesource.Config
 	records *memstore.Store
@@ -81,24 +81,24 @@ type shop struct {
 	paid    int
 }
 
-func newShop(t *testing.T) *shop {
+func newRefundEnv(t *testing.T) *refundEnv {
 	t.Helper()
 	client := broker.New("refunds", "dead", "receipts")
 	cfg := examplesource.Config{Client: client, Queue: "refunds", DeadLetters: "dead", Visibility: 30 * time.Second}
-	s := &shop{t: t, cfg: cfg, records: memstore.New()}
+	s := &refundEnv{t: t, cfg: cfg, records: memstore.New()}
 	_, err := client.Publish(t.Context(), "refunds", map[string]string{"Idempotency-Key": "r-1"}, []byte(`{}`))
-	s.need(err)
+	s.must(err)
 	return s
 }
 
-func (s *shop) need(err error) {
+func (s *refundEnv) must(err error) {
 	s.t.Helper()
 	if err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-func (s *shop) refund(ctx context.Context, op *dedupe.Operation, _ any) (string, error) {
+func (s *refundEnv) refund(ctx context.Context, op *dedupe.Operation, _ any) (string, error) {
 	if s.down {
 		return "", dedupe.NotCommitted(errors.New("a bug"))
 	}
@@ -106,7 +106,7 @@ func (s *shop) refund(ctx context.Context, op *dedupe.Operation, _ any) (string,
 	return "re_1", outbox.Send(ctx, op, dedupe.OutboxMessage{To: "receipts", Body: []byte(`{}`)})
 }
 
-func (s *shop) work() {
+func (s *refundEnv) runWorker() {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 	defer cancel()
@@ -117,53 +117,53 @@ func (s *shop) work() {
 	}
 	config.Source = examplesource.New(cfg)
 	config.Dedupe.Sender = examplesource.Sender{Client: cfg.Client}
-	s.need(consumer.Run(ctx, config))
+	s.must(consumer.Run(ctx, config))
 }
 
-func (s *shop) pull(name string) broker.Message {
+func (s *refundEnv) pull(name string) broker.Message {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Hour)
 	defer cancel()
 	got, err := s.cfg.Client.Pull(ctx, name, 1, time.Hour)
-	s.need(err)
+	s.must(err)
 	return got[0]
 }
 
 // redrive moves the only dead letter back to its queue, using the same code as the console and the CLI.
-func (s *shop) redrive() {
+func (s *refundEnv) redrive() {
 	s.t.Helper()
 	ctx, cfg := s.t.Context(), s.cfg
 	deduper, err := dedupe.NewClient(s.records, dedupe.Config{})
-	s.need(err)
+	s.must(err)
 	client := &admin.Client{Dedupe: deduper, AuditSink: &audit.Memory{}}
 	client.Queues = map[string]admin.Queue{"refund": examplesource.Queue(cfg)}
 	routing := triage.OperationRouting{Operations: []string{"refund"}}
 	redriver, err := client.Queues["refund"].OpenRedriver(ctx)
-	s.need(err)
+	s.must(err)
 	tool := triage.Client{Dedupe: client.Dedupe, AuditSink: client.AuditSink}
 	batch, err := tool.ReceiveDeadLetters(ctx, triage.Redriver(*redriver), triage.DeadLetterFilter{Routing: routing})
-	s.need(err)
+	s.must(err)
 	if len(batch.DeadLetters) != 1 || batch.DeadLetters[0].Record.Key.ID != "r-1" {
 		s.t.Fatalf("got dead letters %+v, want exactly one, for record r-1", batch.DeadLetters)
 	}
-	s.need(batch.RedriveOne(ctx, batch.DeadLetters[0], triage.Actor{Name: "ann", Reason: "fixed"},
+	s.must(batch.RedriveOne(ctx, batch.DeadLetters[0], triage.Actor{Name: "ann", Reason: "fixed"},
 		triage.RedriveOptions{}))
-	s.need(batch.Close(ctx))
+	s.must(batch.Close(ctx))
 }
 
 func TestRedrivenRefundIsPaidAndSendsItsReceipt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newShop(t)
+		s := newRefundEnv(t)
 		s.down = true
-		s.work()
+		s.runWorker()
 		if depth, err := examplesource.Queue(s.cfg).Depth(t.Context()); err != nil ||
 			depth != (admin.QueueDepth{DeadLetters: 1}) {
 			t.Fatalf("got %+v and %v, want only a dead letter", depth, err)
 		}
 		s.down = false
 		s.redrive()
-		s.work()
+		s.runWorker()
 		if key := s.pull("receipts").Headers[queue.DefaultKeyAttribute]; s.paid != 1 || key == "" {
 			t.Errorf("got %d payments and a receipt with the key %q, want 1 and a key", s.paid, key)
 		}
@@ -172,20 +172,20 @@ func TestRedrivenRefundIsPaidAndSendsItsReceipt(t *testing.T) {
 
 // A dead-lettered duplicate of a paid refund is redriven after the refund's record has expired. Only the original send
 // time prevents a second payment.
-func TestCopyWithoutItsFirstTimePaysTwice(t *testing.T) {
+func TestRedriveWithoutOriginalSendTimePaysTwice(t *testing.T) {
 	t.Parallel()
 	for keepsTime, want := range map[bool]int{false: 2, true: 1} {
 		synctest.Test(t, func(t *testing.T) {
-			ctx, s := t.Context(), newShop(t)
+			ctx, s := t.Context(), newRefundEnv(t)
 			client := s.cfg.Client
 			source := examplesource.New(s.cfg)
 			messages, err := source.Receive(ctx, 1)
-			s.need(err)
+			s.must(err)
 			_, err = source.Settle(ctx, messages[0], queue.Settlement{Disposition: queue.DeadLettered})
-			s.need(err)
+			s.must(err)
 			_, err = client.Publish(ctx, "refunds", map[string]string{"Idempotency-Key": "r-1"}, []byte(`{}`))
-			s.need(err)
-			s.work()
+			s.must(err)
+			s.runWorker()
 			time.Sleep(40 * 24 * time.Hour)
 
 			dead := s.pull("dead")
@@ -193,8 +193,8 @@ func TestCopyWithoutItsFirstTimePaysTwice(t *testing.T) {
 				delete(dead.Headers, deadletter.AttributeSentAt) // Wrong: the copy now looks new.
 			}
 			_, err = client.Publish(ctx, "refunds", dead.Headers, dead.Body)
-			s.need(err)
-			s.work()
+			s.must(err)
+			s.runWorker()
 			if s.paid != want {
 				t.Errorf("keepsTime=%t: got %d payments, want %d", keepsTime, s.paid, want)
 			}

@@ -28,7 +28,7 @@ func statusText(ctx context.Context, client *dedupe.Client, key string) (string,
 	}
 }
 
-func TestOnlyACertainDeclineInvitesANewOrder(t *testing.T) {
+func TestStatusSuggestsNewRequestOnlyAfterDefiniteDecline(t *testing.T) {
 	t.Parallel()
 	for want, bank := range map[string]Bank{
 		"We have sent your refund.":                           &fakeBank{},

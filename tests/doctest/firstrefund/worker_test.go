@@ -62,7 +62,7 @@ func (b *failingBank) Search(context.Context, string) ([]Entry, error) {
 	return b.entries, nil
 }
 
-func TestBankFailuresEndAsTheRefundGuideSays(t *testing.T) {
+func TestBankFailuresProduceDocumentedOutcomes(t *testing.T) {
 	t.Parallel()
 	declined, pending := []Entry{{"re_1", "declined"}}, []Entry{{"re_2", "pending"}}
 	both := slices.Concat(declined, pending)

@@ -92,11 +92,11 @@ func newDatabase(t *testing.T) *pgxpool.Pool {
 	}
 	pgtest.MustExec(t, db, `CREATE TABLE payments (order_id text PRIMARY KEY, state text NOT NULL);
 		CREATE TABLE ledger (order_id text, cents int);
-		CREATE TABLE accounts AS SELECT 'ann' AS id, 0 AS balance;`+statementOfGuide(t, "ALTER TABLE"))
+		CREATE TABLE accounts AS SELECT 'ann' AS id, 0 AS balance;`+sqlFromGuide(t, "ALTER TABLE"))
 	return db
 }
 
-func statementOfGuide(t *testing.T, prefix string) string {
+func sqlFromGuide(t *testing.T, prefix string) string {
 	t.Helper()
 	guide, err := os.ReadFile("../../../docs/migrating-pending-rows.md")
 	statement := regexp.MustCompile(prefix + `[^;]+;`).Find(guide)
@@ -222,7 +222,7 @@ func TestProviderRecipesChargeAndBookOnceAfterAnyCrash(t *testing.T) {
 	}
 }
 
-func TestOwnKeyChargesAndBooksOnceAfterAnyCrash(t *testing.T) {
+func TestExistingProviderKeyChargesAndBooksOnceAfterAnyCrash(t *testing.T) {
 	t.Parallel()
 	db := newDatabase(t)
 	pgtest.MustExec(t, db, `ALTER TABLE ledger ADD UNIQUE (order_id)`)
@@ -268,7 +268,7 @@ func TestRefusedDebitStaysRefusedAfterATopUp(t *testing.T) {
 	s.wantEffects(effects{})
 }
 
-func TestDebitOfTheOldCodeIsNotRepeated(t *testing.T) {
+func TestLegacyDebitIsNotRepeated(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
 	err := pgx.BeginFunc(t.Context(), s.db, func(tx pgx.Tx) error {
@@ -282,7 +282,7 @@ func TestDebitOfTheOldCodeIsNotRepeated(t *testing.T) {
 	s.wantEffects(effects{bookings: 1, debited: 4200})
 }
 
-func TestDebitSeesWhatWasBookedWhileItWaitedForTheLock(t *testing.T) {
+func TestDebitSeesEntryCommittedWhileWaitingForLock(t *testing.T) {
 	t.Parallel()
 	s, ctx := newService(t), t.Context()
 	book := func(tx pgx.Tx) error {
@@ -332,7 +332,7 @@ func TestUncaughtDeclineIsDeadLettered(t *testing.T) {
 	s.wantEffects(effects{})
 }
 
-func TestDeclineReachesTheRow(t *testing.T) {
+func TestDeclineIsRecordedInPaymentRow(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
 	s.bank.errorCode.Store(new("card_declined"))
@@ -340,7 +340,7 @@ func TestDeclineReachesTheRow(t *testing.T) {
 	s.wantEffects(effects{row: "declined"})
 }
 
-func TestOutageNeedsNoOperator(t *testing.T) {
+func TestWorkerRecoversFromOutageWithoutOperator(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
 	url := s.gateway.URL
@@ -351,7 +351,7 @@ func TestOutageNeedsNoOperator(t *testing.T) {
 	s.wantEffects(paidRow)
 }
 
-func TestRowThatWasSettledByHandIsNotCharged(t *testing.T) {
+func TestManuallySettledRowIsNotCharged(t *testing.T) {
 	t.Parallel()
 	for _, state := range []string{"paid", "canceled"} {
 		s := newService(t)
@@ -384,7 +384,7 @@ func TestFailedUpdateAfterTheChargeNeedsNoOperator(t *testing.T) {
 	s.wantEffects(paidRow)
 }
 
-func TestRowOfTheOldCodeIsNeverChargedAgain(t *testing.T) {
+func TestLegacyRowIsNeverChargedAgain(t *testing.T) {
 	t.Parallel()
 	db := newDatabase(t)
 	for _, recovery := range recoveries {
@@ -417,7 +417,7 @@ func TestUnpaidRowCanBeHandedToTheWorker(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
 	pgtest.MustExec(t, s.db, `INSERT INTO payments VALUES ('order-17', 'pending')`)
-	pgtest.MustExec(t, s.db, statementOfGuide(t, "UPDATE payments SET claimed_at"))
+	pgtest.MustExec(t, s.db, sqlFromGuide(t, "UPDATE payments SET claimed_at"))
 	s.wantRun(s.pendingRowConfig(), consumertest.Completed)
 	s.wantEffects(paidRow)
 }
@@ -447,7 +447,7 @@ func TestWorkerWaitsForTheHTTPRoute(t *testing.T) {
 	s.wantEffects(effects{row: "paid"})
 }
 
-func TestHTTPRouteSkipsWhatTheWorkerHasBegun(t *testing.T) {
+func TestHTTPRouteSkipsOrderStartedByWorker(t *testing.T) {
 	t.Parallel()
 	db := newDatabase(t)
 	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
@@ -460,7 +460,7 @@ func TestHTTPRouteSkipsWhatTheWorkerHasBegun(t *testing.T) {
 	})
 }
 
-func TestRowOutlastsItsRecord(t *testing.T) {
+func TestPaidRowPreventsSecondChargeAfterRecordExpires(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
 	s.wantRun(s.pendingRowConfig(), consumertest.Completed)

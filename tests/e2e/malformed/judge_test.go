@@ -31,49 +31,49 @@ func TestMain(m *testing.M) {
 
 const operation = "refund"
 
-// A judge observes one worker and compares the outcome of each message with the expected one.
-type judge struct {
+// A checker observes one worker and compares the outcome of each message with the expected one.
+type checker struct {
 	mu      sync.Mutex
-	shots   map[string]*shot // by message id
-	open    map[string]bool  // IDs of messages not yet acked or dead-lettered
-	done    chan struct{}    // closed when all messages are settled
-	effects map[string]int   // number of handler runs per key
+	sent    map[string]*input // by message id
+	open    map[string]bool   // IDs of messages not yet acked or dead-lettered
+	done    chan struct{}     // closed when all messages are settled
+	effects map[string]int    // number of handler runs per key
 	dead    int
 	wrong   []string
 	max     uint64 // peak live heap, in bytes
 	min     int    // minimum number of malformed messages required
 }
 
-func newJudge(least int) *judge {
-	return &judge{
-		min: least, shots: map[string]*shot{}, open: map[string]bool{},
+func newChecker(least int) *checker {
+	return &checker{
+		min: least, sent: map[string]*input{}, open: map[string]bool{},
 		done: make(chan struct{}), effects: map[string]int{},
 	}
 }
 
-// expects registers a sent message and its expected outcome.
-func (j *judge) expects(id string, s *shot) { j.shots[id], j.open[id] = s, true }
+// expect registers a sent message and its expected outcome.
+func (j *checker) expect(id string, s *input) { j.sent[id], j.open[id] = s, true }
 
-func (j *judge) run(op *dedupe.Operation) {
+func (j *checker) recordEffect(op *dedupe.Operation) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.effects[op.Key().ID]++
 }
 
-func (j *judge) observe(_ context.Context, e consumer.Event) {
+func (j *checker) observe(_ context.Context, e consumer.Event) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if len(j.open)%64 == 0 {
-		j.max = max(j.max, alive())
+		j.max = max(j.max, liveHeap())
 	}
-	s, known := j.shots[e.MessageID]
+	s, known := j.sent[e.MessageID]
 	switch {
 	case !known:
 		j.wrong = append(j.wrong, "event for a message that was never sent: "+e.MessageID)
 		return
 	case e.Disposition == queue.Nacked: // The message will be redelivered.
 		return
-	case e.Disposition == queue.DeadLettered && s.rival && e.Reason == deadletter.KeyReuse:
+	case e.Disposition == queue.DeadLettered && s.reusesKey && e.Reason == deadletter.KeyReuse:
 		j.dead++
 	case e.Disposition == queue.DeadLettered && s.reason != "" && e.Reason == s.reason:
 		j.dead++
@@ -90,10 +90,10 @@ func (j *judge) observe(_ context.Context, e consumer.Event) {
 }
 
 // work runs a worker until every message is settled and the broker is empty, then checks the outcomes and memory use.
-func (j *judge) work(t *testing.T, transport string, source queue.Source, store *dynamo.Store, left func() int) {
+func (j *checker) work(t *testing.T, transport string, source queue.Source, store *dynamo.Store, left func() int) {
 	t.Helper()
 	handler := consumer.JSON(func(_ context.Context, op *dedupe.Operation, r struct{ N int }) (int, error) {
-		j.run(op)
+		j.recordEffect(op)
 		return r.N, nil
 	})
 	c, err := consumer.New(consumer.Config{
@@ -104,14 +104,14 @@ func (j *judge) work(t *testing.T, transport string, source queue.Source, store 
 		t.Fatal(err)
 	}
 	sent, before := 0, allocated()
-	for _, s := range j.shots {
+	for _, s := range j.sent {
 		sent += len(s.body) + 1000
 		for _, a := range s.attrs {
 			sent += len(a.Value)
 		}
 	}
 	runtime.GC()
-	atFirst := alive()
+	atFirst := liveHeap()
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- c.Run(ctx) }()
@@ -128,7 +128,7 @@ func (j *judge) work(t *testing.T, transport string, source queue.Source, store 
 	case <-time.After(24 * time.Hour): // in fake time
 		j.mu.Lock()
 		for id := range j.open {
-			t.Errorf("%s (%s) was never acked or dead-lettered", j.shots[id].kind, id)
+			t.Errorf("%s (%s) was never acked or dead-lettered", j.sent[id].kind, id)
 		}
 		j.mu.Unlock()
 	}
@@ -139,18 +139,18 @@ func (j *judge) work(t *testing.T, transport string, source queue.Source, store 
 	if n := left(); n != 0 {
 		t.Errorf("%d messages are left", n)
 	}
-	j.verdict(t)
-	bounded(t, len(j.shots), sent, int(allocated()-before), int(j.max)-int(atFirst))
+	j.checkOutcomes(t)
+	checkMemory(t, len(j.sent), sent, int(allocated()-before), int(j.max)-int(atFirst))
 	basetest.AddSummaryLine(t,
 		"bad input over %s: %d messages of %d kinds, %d of them malformed; "+
 			"%d dead-lettered with the right reason, %d operations took effect once each; peak heap growth %d MiB",
-		transport, len(j.shots), j.kinds(), j.malformed(), j.dead, len(j.effects), (int(j.max)-int(atFirst))>>20)
+		transport, len(j.sent), j.kinds(), j.malformed(), j.dead, len(j.effects), (int(j.max)-int(atFirst))>>20)
 }
 
-// bounded checks that total allocations are proportional to the amount of data sent, and that the live heap grew by no
+// checkMemory checks that total allocations are proportional to the amount of data sent, and that the live heap grew by no
 // more than that amount plus a fixed allowance. Both figures include the server and clients, which run in the same
 // process.
-func bounded(t *testing.T, messages, sent, allocated, more int) {
+func checkMemory(t *testing.T, messages, sent, allocated, more int) {
 	t.Helper()
 	t.Logf("%d MiB sent, %d MiB allocated, peak heap growth %d MiB", sent>>20, allocated>>20, more>>20)
 	if most := 150*sent + messages<<18; allocated > most {
@@ -161,17 +161,17 @@ func bounded(t *testing.T, messages, sent, allocated, more int) {
 	}
 }
 
-func (j *judge) kinds() int {
+func (j *checker) kinds() int {
 	seen := map[string]bool{}
-	for _, s := range j.shots {
+	for _, s := range j.sent {
 		seen[s.kind] = true
 	}
 	return len(seen)
 }
 
 // malformed counts the messages that must always be dead-lettered.
-func (j *judge) malformed() (n int) {
-	for _, s := range j.shots {
+func (j *checker) malformed() (n int) {
+	for _, s := range j.sent {
 		if s.reason != "" {
 			n++
 		}
@@ -179,7 +179,7 @@ func (j *judge) malformed() (n int) {
 	return n
 }
 
-func (j *judge) verdict(t *testing.T) {
+func (j *checker) checkOutcomes(t *testing.T) {
 	t.Helper()
 	if n := j.malformed(); n < j.min {
 		t.Errorf("%d messages were malformed, want at least %d", n, j.min)
@@ -192,7 +192,7 @@ func (j *judge) verdict(t *testing.T) {
 		t.Error(w)
 	}
 	want := map[string]bool{}
-	for _, s := range j.shots {
+	for _, s := range j.sent {
 		if s.reason == "" {
 			want[s.key] = true
 		}
@@ -207,8 +207,8 @@ func (j *judge) verdict(t *testing.T) {
 	}
 }
 
-// alive returns the size of the live heap after the last garbage collection, including the in-process server.
-func alive() uint64 { return read("/gc/heap/live:bytes") }
+// liveHeap returns the size of the live heap after the last garbage collection, including the in-process server.
+func liveHeap() uint64 { return read("/gc/heap/live:bytes") }
 
 func allocated() uint64 { return read("/gc/heap/allocs:bytes") }
 

@@ -15,41 +15,41 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-func ownOfKafka() map[string]func(*shot, int) {
-	body := func(b []byte) func(*shot, int) {
-		return func(s *shot, _ int) { s.body, s.reason = b, deadletter.MalformedBody }
+func kafkaKinds() map[string]func(*input, int) {
+	body := func(b []byte) func(*input, int) {
+		return func(s *input, _ int) { s.body, s.reason = b, deadletter.MalformedBody }
 	}
-	return map[string]func(*shot, int){
+	return map[string]func(*input, int){
 		"a tombstone":        body(nil),
 		"nothing in it":      body([]byte{}),
 		"control characters": body([]byte("\x00\x01{}\x1b[2J")),
 		"no UTF-8":           body([]byte(`{"n":1,"x":"` + "\xff\xfe" + `"}`)),
 		"another encoding":   body([]byte("\xff\xfe{\x00}\x00")),
-		"an empty key": func(s *shot, _ int) {
+		"an empty key": func(s *input, _ int) {
 			s.attrs[0].Value, s.key, s.reason = []byte{}, "", deadletter.MissingKey
 		},
-		"a null as the key": func(s *shot, _ int) {
+		"a null as the key": func(s *input, _ int) {
 			s.attrs[0].Value, s.key, s.reason = nil, "", deadletter.MissingKey
 		},
-		"good, the key twice, the same": func(s *shot, _ int) { s.attrs = append(s.attrs, s.attrs[0]) },
-		"two keys": func(s *shot, _ int) {
+		"good, the key twice, the same": func(s *input, _ int) { s.attrs = append(s.attrs, s.attrs[0]) },
+		"two keys": func(s *input, _ int) {
 			s.attrs = append(s.attrs, text(queue.DefaultKeyAttribute, "other"))
 			s.key, s.reason = "", deadletter.MalformedKey
 		},
-		"good, a thousand headers": func(s *shot, _ int) { s.fill(1000, "") },
-		"good, long headers": func(s *shot, _ int) {
+		"good, a thousand headers": func(s *input, _ int) { s.fill(1000, "") },
+		"good, long headers": func(s *input, _ int) {
 			s.attrs = append(s.attrs, text(strings.Repeat("name", 10_000), strings.Repeat("v", 100_000)))
 		},
-		"good, nearly a megabyte": rarely(func(s *shot, n int) {
+		"good, nearly a megabyte": rarely(func(s *input, n int) {
 			s.body = fmt.Appendf(nil, `{"n":%d,"x":%q}`, n, strings.Repeat("x", 980_000))
 		}),
-		"nearly a megabyte": rarely(func(s *shot, _ int) {
+		"nearly a megabyte": rarely(func(s *input, _ int) {
 			s.body, s.reason = []byte(strings.Repeat("[", 980_000)), deadletter.MalformedBody
 		}),
 	}
 }
 
-func TestMalformedMessagesOverKafka(t *testing.T) {
+func TestMalformedKafkaMessagesAreDeadLettered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var network kfake.VirtualNetwork
 		broker, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.Ports(9092),
@@ -64,11 +64,11 @@ func TestMalformedMessagesOverKafka(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer client.Close()
-		admin, j := kadm.NewClient(client), newJudge(malformed)
+		admin, j := kadm.NewClient(client), newChecker(malformed)
 		sent := 0
-		for _, s := range salvo(messages, ownOfKafka()) {
+		for _, s := range generateInputs(messages, kafkaKinds()) {
 			for range 1 + s.copies {
-				j.expects(produce(t, client, &s), &s)
+				j.expect(produce(t, client, &s), &s)
 				sent++
 			}
 		}
@@ -94,7 +94,7 @@ func TestMalformedMessagesOverKafka(t *testing.T) {
 	})
 }
 
-func produce(t *testing.T, client *kgo.Client, s *shot) (id string) {
+func produce(t *testing.T, client *kgo.Client, s *input) (id string) {
 	t.Helper()
 	r := &kgo.Record{Topic: "work", Value: s.body}
 	if s.key != "" {

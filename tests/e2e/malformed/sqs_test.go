@@ -25,24 +25,24 @@ const (
 	mib   = 1 << 20
 )
 
-// ownOfSQS returns the kinds of message that are specific to SQS. It omits input that SQS itself rejects, such as
+// sqsKinds returns the kinds of message that are specific to SQS. It omits input that SQS itself rejects, such as
 // control characters, because that never reaches a worker.
-func ownOfSQS() map[string]func(*shot, int) {
-	return map[string]func(*shot, int){
-		"good, a number as the key": func(s *shot, n int) {
+func sqsKinds() map[string]func(*input, int) {
+	return map[string]func(*input, int){
+		"good, a number as the key": func(s *input, n int) {
 			s.setKey(fmt.Sprint(n))
 			s.attrs[0].Name = "Number " + s.attrs[0].Name
 		},
-		"good, a mebibyte": rarely(func(s *shot, n int) {
+		"good, a mebibyte": rarely(func(s *input, n int) {
 			s.body = fmt.Appendf(nil, `{"n":%d,"x":%q}`, n, strings.Repeat("x", mib-1000))
 		}),
-		"nearly a mebibyte": rarely(func(s *shot, _ int) {
+		"nearly a mebibyte": rarely(func(s *input, _ int) {
 			s.body, s.reason = []byte(strings.Repeat("[", mib-2000)), deadletter.MalformedBody
 		}),
-		"a whole mebibyte": rarely(func(s *shot, _ int) {
+		"a whole mebibyte": rarely(func(s *input, _ int) {
 			s.attrs, s.body, s.reason = nil, []byte(strings.Repeat("x", mib)), deadletter.MissingTenant
 		}),
-		"an attribute of a long name": func(s *shot, _ int) {
+		"an attribute of a long name": func(s *input, _ int) {
 			s.attrs = append(s.attrs, text(strings.Repeat("a", 256), strings.Repeat("v", 100_000)))
 		},
 	}
@@ -91,7 +91,7 @@ func (c *cloud) store(t *testing.T) *dynamo.Store {
 	return s
 }
 
-func (c *cloud) send(t *testing.T, s *shot) (id string) {
+func (c *cloud) send(t *testing.T, s *input) (id string) {
 	t.Helper()
 	attrs := map[string]types.MessageAttributeValue{}
 	for _, a := range s.attrs {
@@ -114,20 +114,20 @@ func (c *cloud) send(t *testing.T, s *shot) (id string) {
 	return *out.MessageId
 }
 
-func TestMalformedMessagesOverSQS(t *testing.T) {
+func TestMalformedSQSMessagesAreDeadLettered(t *testing.T) {
 	basetest.SkipIfShort(t)
-	overSQS(t, "SQS", 1, sqs.Config{}, ownOfSQS(), func(s *shot) *shot { return s })
+	overSQS(t, "SQS", 1, sqs.Config{}, sqsKinds(), func(s *input) *input { return s })
 }
 
 func overSQS(
-	t *testing.T, name string, part int, cfg sqs.Config, own map[string]func(*shot, int), wrapped func(*shot) *shot,
+	t *testing.T, name string, part int, cfg sqs.Config, own map[string]func(*input, int), wrapped func(*input) *input,
 ) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c, j := newCloud(t), newJudge(malformed/part)
-		for _, s := range salvo(messages/part, own) {
+		c, j := newCloud(t), newChecker(malformed/part)
+		for _, s := range generateInputs(messages/part, own) {
 			for range 1 + s.copies {
-				j.expects(c.send(t, wrapped(&s)), &s)
+				j.expect(c.send(t, wrapped(&s)), &s)
 			}
 		}
 		source, err := sqs.New(c.queues, c.url, cfg)
@@ -148,18 +148,18 @@ func overSQS(
 	})
 }
 
-// ownOfSNS returns the kinds of message that are specific to SNS, most of which are malformed envelopes.
-func ownOfSNS() map[string]func(*shot, int) {
-	bent := func(reason string, bend func(string) string) func(*shot, int) {
-		return func(s *shot, _ int) { s.reason, s.bend = reason, bend }
+// snsKinds returns the kinds of message that are specific to SNS, most of which are malformed envelopes.
+func snsKinds() map[string]func(*input, int) {
+	bent := func(reason string, bend func(string) string) func(*input, int) {
+		return func(s *input, _ int) { s.reason, s.corrupt = reason, bend }
 	}
-	change := func(from, to string) func(*shot, int) {
+	change := func(from, to string) func(*input, int) {
 		return bent(deadletter.MalformedBody, func(e string) string { return strings.Replace(e, from, to, 1) })
 	}
 	// Genuine dead-letter attributes are set on the SQS message, outside the envelope. Attributes inside the envelope
 	// belong to the publisher, so forging one there has no effect.
-	marked := func(s *shot, _ int) { s.attrs = append(s.attrs, text("Claimonce-Sent", "soon")) }
-	return map[string]func(*shot, int){
+	marked := func(s *input, _ int) { s.attrs = append(s.attrs, text("Claimonce-Sent", "soon")) }
+	return map[string]func(*input, int){
 		"a forged dead letter": marked, "a dead letter never sent": marked,
 		"an envelope without a message": change(`"Message":`, `"Massage":`),
 		"an envelope of two messages":   change(`"Message":`, `"Message":"{}","Message":`),
@@ -180,7 +180,7 @@ func ownOfSNS() map[string]func(*shot, int) {
 }
 
 // enveloped wraps s in the envelope that SNS adds when raw message delivery is disabled.
-func enveloped(s *shot) *shot {
+func enveloped(s *input) *input {
 	type value struct{ Type, Value string }
 	attrs := map[string]any{}
 	for _, a := range s.attrs {
@@ -200,15 +200,15 @@ func enveloped(s *shot) *shot {
 	if err != nil {
 		panic(err)
 	}
-	out := &shot{kind: s.kind, body: text}
-	if s.bend != nil {
-		out.body = []byte(s.bend(string(text)))
+	out := &input{kind: s.kind, body: text}
+	if s.corrupt != nil {
+		out.body = []byte(s.corrupt(string(text)))
 	}
 	return out
 }
 
-func TestMalformedMessagesInEnvelopes(t *testing.T) {
+func TestMalformedSNSMessagesAreDeadLettered(t *testing.T) {
 	basetest.SkipIfShort(t)
 	const part = 3 // Send only a third as many messages, because the plain SQS test covers the same adapter.
-	overSQS(t, "SQS in SNS envelopes", part, sqs.Config{Envelope: sqs.SNS}, ownOfSNS(), enveloped)
+	overSQS(t, "SQS in SNS envelopes", part, sqs.Config{Envelope: sqs.SNS}, snsKinds(), enveloped)
 }

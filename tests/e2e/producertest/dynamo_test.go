@@ -49,7 +49,7 @@ func inProcess(t *testing.T) (database, *awstest.Server) {
 	return onDynamo(t, "http://dynamodb.invalid", server.Client()), server
 }
 
-func TestProducerOnDynamoDB(t *testing.T) {
+func TestProducerSendsOnceOnDynamoDB(t *testing.T) {
 	t.Parallel()
 	db, _ := inProcess(t)
 	producesOnce(t, db)

@@ -23,12 +23,12 @@ import (
 // acts as the producer to be killed.
 const envAddress = "PRODUCERTEST_ADDRESS"
 
-func reach(p killpoint.Point) {
+func killIfAt(p killpoint.Point) {
 	killer, _ := killpoint.FromEnv()
 	killer.KillIfAt(p)
 }
 
-func TestKilledOnDynamoDB(t *testing.T) {
+func TestOutboxSurvivesKilledProducerOnDynamoDB(t *testing.T) {
 	t.Parallel()
 	survivesKills(t, func() string {
 		server := httptest.NewServer(awstest.New())
@@ -43,7 +43,7 @@ func survivesKills(
 	t *testing.T, create func() string, open func(*testing.T, string) database, more ...killpoint.Point,
 ) {
 	if address := os.Getenv(envAddress); address != "" {
-		victim(t, open(t, address))
+		runChildProducer(t, open(t, address))
 		return
 	}
 	for _, point := range append(more, killpoint.BeforeOutboxSend, killpoint.AfterOutboxSend) {
@@ -69,11 +69,11 @@ func survivesKills(
 
 func describe(o dedupe.OutboxMessage) string { return fmt.Sprintln(o.To, o.ID, o.Key, string(o.Body)) }
 
-func victim(t *testing.T, db database) {
+func runChildProducer(t *testing.T, db database) {
 	client := db.client(t, func(_ context.Context, d store.OutboxBatch) error {
-		reach(killpoint.BeforeOutboxSend)
+		killIfAt(killpoint.BeforeOutboxSend)
 		fmt.Fprint(os.Stdout, describe(d.Messages[0]))
-		reach(killpoint.AfterOutboxSend)
+		killIfAt(killpoint.AfterOutboxSend)
 		return nil
 	})
 	wantErr(t, db.produce(client, key, payout, true), outbox.ErrDuplicate) // The first process dies in produce.

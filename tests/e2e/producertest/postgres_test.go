@@ -49,18 +49,18 @@ func onPostgres(t *testing.T, address string) database {
 }
 
 func beforeCommit(commit bool) error {
-	if reach(killpoint.BeforeCompletion); !commit {
+	if killIfAt(killpoint.BeforeCompletion); !commit {
 		return store.ErrRejected
 	}
 	return nil
 }
 
-func TestProducerOnPostgres(t *testing.T) {
+func TestProducerSendsOnceOnPostgres(t *testing.T) {
 	t.Parallel()
 	producesOnce(t, onPostgres(t, pgtest.NewSchemaURL(t)))
 }
 
-func TestProducerBehindPgBouncer(t *testing.T) {
+func TestProducerSendsOnceBehindPgBouncer(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	producesOnce(t, onPostgres(t, pgtest.PgBouncerURL(t)))
@@ -94,7 +94,7 @@ func (l lastYear) Describe() store.Capabilities {
 
 func (lastYear) ClockSkew() (time.Duration, bool) { return year, true }
 
-func TestProducerOnDatabaseSQL(t *testing.T) {
+func TestProducerSendsOnceWithDatabaseSQL(t *testing.T) {
 	t.Parallel()
 	ctx, address := t.Context(), pgtest.NewSchemaURL(t)
 	db, std := onPostgres(t, address), stdlib.OpenDBFromPool(pgtest.OpenPool(t, pgxpool.New, address))
@@ -112,7 +112,7 @@ func TestProducerOnDatabaseSQL(t *testing.T) {
 	producesOnce(t, db)
 }
 
-func TestHandlerCommitsRowResponseAndMessageAtOnce(t *testing.T) {
+func TestHandlerCommitsRowResponseAndMessageAtomically(t *testing.T) {
 	t.Parallel()
 	address, b := pgtest.NewSchemaURL(t), &broker{}
 	db := onPostgres(t, address)
@@ -138,7 +138,7 @@ func TestHandlerCommitsRowResponseAndMessageAtOnce(t *testing.T) {
 	db.want(t, b, 1, 1)
 }
 
-func TestKilledOnPostgres(t *testing.T) {
+func TestOutboxSurvivesKilledProducerOnPostgres(t *testing.T) {
 	t.Parallel()
 	survivesKills(t, func() string { return pgtest.NewSchemaURL(t) }, onPostgres, killpoint.BeforeCompletion)
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestRelaySendsLeftoversWithoutAScan(t *testing.T) {
+func TestRelayFindsUnsentMessagesWithoutScanning(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db, server := inProcess(t)

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-func TestWorkerRemovesTheEnvelopeOfTheConfigsSource(t *testing.T) {
+func TestWorkerUnwrapsEnvelopeOfConfiguredSource(t *testing.T) {
 	t.Parallel()
 	wrapped := consumertest.Message("", `{"Type": "Notification", "TopicArn": "arn:aws:sns:us-east-1:000000000000:t",
 		"MessageId": "m", "Message": "1", "MessageAttributes": {"Idempotency-Key": {"Type": "String", "Value": "k"}}}`)
@@ -31,7 +31,7 @@ func TestWorkerRemovesTheEnvelopeOfTheConfigsSource(t *testing.T) {
 	}
 }
 
-func TestKeyAttributeOfAnyRouteMakesAMessageRaw(t *testing.T) {
+func TestMessageWithKeyAttributeOfAnyRouteIsNotUnwrapped(t *testing.T) {
 	t.Parallel()
 	var got string
 	mail := consumer.Job(func(_ context.Context, in map[string]string) error { got = in["To"]; return nil })

@@ -181,7 +181,7 @@ func bookAndPay(place string, paid *[]string) handler {
 	}
 }
 
-func TestStacksKeepTheStoreAndShareNoRecords(t *testing.T) {
+func TestStacksUseConfiguredStoreWithoutSharingRecords(t *testing.T) {
 	t.Parallel()
 	b := newBank(t)
 	for want := 1; want <= 2; want++ {

@@ -31,7 +31,7 @@ var rewrite = flag.Bool("rewrite", false, "rewrite testdata/costs.md")
 
 // The test runs each path and checks its expected cost, measured in requests and in the capacity units that DynamoDB
 // bills.
-func TestCostsOfPaths(t *testing.T) {
+func TestEachPathHasExpectedCost(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	for _, p := range all() {
@@ -134,7 +134,7 @@ func TestWriteUnitsFollowTheFormula(t *testing.T) {
 
 // A downstream worker must be able to read the key, tenant and creation time of an outbox message from the default
 // attributes. Each message is sent twice and must run once.
-func TestOutboxMessagesAreNextWorkersOperations(t *testing.T) {
+func TestDownstreamWorkerDeduplicatesOutboxMessages(t *testing.T) {
 	t.Parallel()
 	for _, fifo := range []bool{false, true} {
 		inBubble(t, func(t *testing.T, h *harness) {

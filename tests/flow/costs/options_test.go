@@ -23,8 +23,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// apart returns the paths that use a transaction, a blob store or a table scan.
-func apart() []path {
+// storagePaths returns the paths that use a transaction, a blob store or a table scan.
+func storagePaths() []path {
 	return []path{
 		{
 			"operation that commits two small application items in a transaction",
@@ -33,7 +33,7 @@ func apart() []path {
 		},
 		{
 			"the same if your condition fails: claim, rejection, read, failure",
-			func(h *harness) { transactional(h); h.taken() }, runs(writesEntry),
+			func(h *harness) { transactional(h); h.seedConflict() }, runs(writesEntry),
 			cost{requests: 4, write: 8, read: 1},
 		},
 		{
@@ -81,8 +81,8 @@ func writesEntry(_ context.Context, op *dedupe.Operation) (string, error) {
 	return "booked", dynamo.Tx(op, entry("entry"), entry("balance"))
 }
 
-// taken creates the application's items in advance, so that the next transaction fails its condition check.
-func (h *harness) taken() {
+// seedConflict creates the application's items in advance, so that the next transaction fails its condition check.
+func (h *harness) seedConflict() {
 	key := dedupe.Key{Operation: "refund", ID: "another"}
 	_, err := dedupe.Do(h.t.Context(), h.client, key, []byte("1"), h.recovery, writesEntry)
 	if err != nil {
@@ -90,22 +90,22 @@ func (h *harness) taken() {
 	}
 }
 
-// shelf is an in-memory blob store. Blob storage is billed separately, so its cost is not counted.
-type shelf struct {
+// memoryBlobs is an in-memory blob store. Blob storage is billed separately, so its cost is not counted.
+type memoryBlobs struct {
 	mu    sync.Mutex
 	blobs map[string][]byte
 }
 
-func (*shelf) CheckAtStartup(context.Context) error { return nil }
+func (*memoryBlobs) CheckAtStartup(context.Context) error { return nil }
 
-func (s *shelf) Put(_ context.Context, id string, data []byte, _ time.Time) error {
+func (s *memoryBlobs) Put(_ context.Context, id string, data []byte, _ time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.blobs[id] = bytes.Clone(data)
 	return nil
 }
 
-func (s *shelf) Get(_ context.Context, id string) ([]byte, error) {
+func (s *memoryBlobs) Get(_ context.Context, id string) ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if b, ok := s.blobs[id]; ok {
@@ -116,7 +116,7 @@ func (s *shelf) Get(_ context.Context, id string) ([]byte, error) {
 
 func toBlobs(h *harness) {
 	h.withClient(dedupe.Config{
-		Results: dedupetest.NewResultStorage(h.t, results.Config{Blobs: &shelf{blobs: map[string][]byte{}}}),
+		Results: dedupetest.NewResultStorage(h.t, results.Config{Blobs: &memoryBlobs{blobs: map[string][]byte{}}}),
 	})
 }
 

@@ -35,7 +35,7 @@ type path struct {
 var errDeclined = errors.New("declined")
 
 func all() []path {
-	return slices.Concat(paths(), calls(), steps(), apart(), recovery(), readFirst(), audited())
+	return slices.Concat(paths(), calls(), steps(), storagePaths(), recovery(), readFirst(), audited())
 }
 
 func paths() []path {
@@ -163,7 +163,7 @@ func recovery() []path {
 		},
 		{
 			"takeover after a crash: claim in two requests, completion",
-			dies, runs(small),
+			crashAfterClaim, runs(small),
 			cost{requests: 3, write: 3},
 		},
 		{
@@ -196,8 +196,8 @@ func slow(context.Context, *dedupe.Operation) (string, error) {
 	return "re_1", nil
 }
 
-// dies simulates a crashed worker by claiming the key and letting the lease expire.
-func dies(h *harness) {
+// crashAfterClaim simulates a crashed worker by claiming the key and letting the lease expire.
+func crashAfterClaim(h *harness) {
 	key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: "01JH0000000000000000000000"}
 	eng := dedupetest.EngineOf(dedupetest.NewClient(h.t, h.store, h.recovery,
 		dedupe.Config{ReconcileGroup: sourceName}))
@@ -331,7 +331,7 @@ func (h *harness) withCall(recovery dedupe.Recovery, failure error) {
 	h.t.Helper()
 	quiet := slog.New(slog.DiscardHandler)
 	source, err := sqs.New(h.queues, h.standard, sqs.Config{DeadLetterURL: h.makeQueue("dead", nil), Logger: quiet})
-	h.need(err)
+	h.must(err)
 	h.t.Cleanup(func() { _ = source.Close(context.Background()) })
 	refund := func(context.Context, string, struct{ Amount int }) (string, error) { return providerID, failure }
 	h.source = source
@@ -339,11 +339,11 @@ func (h *harness) withCall(recovery dedupe.Recovery, failure error) {
 		Operation: "refund", Source: source, Store: h.store, Handler: consumer.Call(refund), Recovery: recovery,
 		Logger: quiet,
 	})
-	h.need(err)
+	h.must(err)
 	h.client = h.consumer.Dedupe()
 	// The first batch triggers the startup checks. Run them now so that they don't count toward a message's cost.
 	_, err = h.consumer.HandleBatch(h.t.Context(), nil)
-	h.need(err)
+	h.must(err)
 }
 
 // delivers returns a function that delivers one message and checks that it is dead-lettered with the given reason, or
@@ -370,15 +370,15 @@ func (h *harness) deliver(body string, age time.Duration) consumer.Event {
 			queue.DefaultCreatedAtAttribute: attribute(time.Now().Add(-age).Format(time.RFC3339)),
 		},
 	})
-	h.need(err)
+	h.must(err)
 	messages, err := h.source.Receive(h.t.Context(), 1)
-	h.need(err)
+	h.must(err)
 	batch, err := h.consumer.HandleBatch(h.t.Context(), messages)
-	h.need(err)
+	h.must(err)
 	return batch.Events[0]
 }
 
-func (h *harness) need(err error) {
+func (h *harness) must(err error) {
 	h.t.Helper()
 	if err != nil {
 		h.t.Fatal(err)

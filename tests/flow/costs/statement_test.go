@@ -97,17 +97,17 @@ func compareRefunds(tb testing.TB, client *dedupe.Client, refunds int) {
 	}
 }
 
-// generated is a fake store that lists a million refunds, with timestamps two seconds apart. It builds each page on
+// syntheticStore is a fake store that lists a million refunds, with timestamps two seconds apart. It builds each page on
 // demand instead of holding the records in memory.
-type generated struct {
+type syntheticStore struct {
 	store.Store
 
 	like store.Record
 }
 
-func (g generated) Describe() store.Capabilities { return store.Capabilities{List: g.List} }
+func (g syntheticStore) Describe() store.Capabilities { return store.Capabilities{List: g.List} }
 
-func (g generated) List(_ context.Context, q store.Query) (store.Page, error) {
+func (g syntheticStore) List(_ context.Context, q store.Query) (store.Page, error) {
 	const pageSize = 2000 // roughly the number of records in a DynamoDB page
 	first, _ := strconv.Atoi(q.Cursor)
 	page := store.Page{Scanned: pageSize}
@@ -129,7 +129,7 @@ func (g generated) List(_ context.Context, q store.Query) (store.Page, error) {
 // one, because without a period, every record that has no matching line stays in memory until the scan finishes.
 func BenchmarkCompareAMillion(b *testing.B) {
 	s := takeSample(b)
-	client, err := dedupe.NewClient(generated{like: s.record}, dedupe.Config{})
+	client, err := dedupe.NewClient(syntheticStore{like: s.record}, dedupe.Config{})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -149,7 +149,7 @@ func BenchmarkCompareAMillion(b *testing.B) {
 	}
 }
 
-func TestAComparisonCostsWhatTheGuideSays(t *testing.T) {
+func TestComparisonCostMatchesTheGuide(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	page, err := os.ReadFile("../../../docs/reconciliation.md")

@@ -12,7 +12,7 @@ func scenarios() map[string]rollingdeploy.Scenario {
 // smallScenarios returns the scenarios for a regular test run.
 func smallScenarios() map[string]rollingdeploy.Scenario {
 	return map[string]rollingdeploy.Scenario{
-		"two attempts": {Versions: growing(), Attempts: 2, Voids: 1},
+		"two attempts": {Versions: stepVariants(), Attempts: 2, Voids: 1},
 		"terminal states": {Attempts: 3, Overrides: 1, Late: true, Versions: []rollingdeploy.Version{
 			version(rollingdeploy.AtLeastOnce, rollingdeploy.Job),
 			version(rollingdeploy.Lookup, rollingdeploy.TwoSteps),
@@ -37,8 +37,8 @@ func largeScenarios() map[string]rollingdeploy.Scenario {
 	return map[string]rollingdeploy.Scenario{
 		"any number of attempts": {Versions: reworked(), Voids: 1},
 		"late reports":           {Versions: reworked(), Attempts: 3, Voids: 1, Late: true},
-		"overrides":              {Versions: growing(), Attempts: 3, Voids: 1, Overrides: 1},
-		"declines":               {Versions: growing(), Attempts: 3, Voids: 1, Declines: true, Exhausts: true},
+		"overrides":              {Versions: stepVariants(), Attempts: 3, Voids: 1, Overrides: 1},
+		"declines":               {Versions: stepVariants(), Attempts: 3, Voids: 1, Declines: true, Exhausts: true},
 		"expiring keys":          {Versions: reworked(), Attempts: 3, Slow: true},
 		"all faults": {
 			Versions: everyRecovery(rollingdeploy.Job, rollingdeploy.Call), Attempts: 3, Voids: 2, Overrides: 1,
@@ -50,5 +50,5 @@ func largeScenarios() map[string]rollingdeploy.Scenario {
 
 // reworked returns the basic set of versions plus those that rename or move a step.
 func reworked() []rollingdeploy.Version {
-	return append(growing(), everyRecovery(rollingdeploy.Renamed, rollingdeploy.BookFirst)...)
+	return append(stepVariants(), everyRecovery(rollingdeploy.Renamed, rollingdeploy.BookFirst)...)
 }

@@ -15,14 +15,14 @@ func callMutants() []mutant {
 	return []mutant{
 		{
 			name: "a reconciler completes any handler", breaks: rollingdeploy.NoCodeSkipped,
-			scenario: among(version(rollingdeploy.Lookup, rollingdeploy.OneStep)),
+			scenario: mixOf(version(rollingdeploy.Lookup, rollingdeploy.OneStep)),
 			step: before(func(rec *store.Record, _ *rules.Resolve) {
 				rec.Recovery.HandlerKind = store.HandlerCall
 			}),
 		},
 		{
 			name: "a reconciler completes a Call whose record has two steps", breaks: rollingdeploy.NoCodeSkipped,
-			scenario: among(call, version(rollingdeploy.Lookup, rollingdeploy.TwoSteps)),
+			scenario: mixOf(call, version(rollingdeploy.Lookup, rollingdeploy.TwoSteps)),
 			step: before(func(rec *store.Record, e *rules.Resolve) {
 				if e.To == store.StateCompleted && len(rec.Steps) > 1 {
 					rec.Steps = rec.Steps[:1]
@@ -31,7 +31,7 @@ func callMutants() []mutant {
 		},
 		{
 			name: "a reconciler completes a Call based on a different step", breaks: rollingdeploy.NoCodeSkipped,
-			scenario: among(call, version(rollingdeploy.Lookup, rollingdeploy.Renamed)),
+			scenario: mixOf(call, version(rollingdeploy.Lookup, rollingdeploy.Renamed)),
 			step: before(func(rec *store.Record, e *rules.Resolve) {
 				if e.To == store.StateCompleted && len(rec.Steps) == 1 {
 					rec.Steps[0].Name = rec.Key.Operation
@@ -40,7 +40,7 @@ func callMutants() []mutant {
 		},
 		{
 			name: "a record stays a Call after its handler gains a step", breaks: rollingdeploy.NoCodeSkipped,
-			scenario: among(call, version(rollingdeploy.Lookup, rollingdeploy.TwoSteps)),
+			scenario: mixOf(call, version(rollingdeploy.Lookup, rollingdeploy.TwoSteps)),
 			step: after[rules.Claim](func(rec, next *store.Record, _ time.Time) {
 				if rec.Recovery.HandlerKind == store.HandlerCall {
 					next.Recovery.HandlerKind = rec.Recovery.HandlerKind
@@ -53,12 +53,12 @@ func callMutants() []mutant {
 // reconcileGroupMutants break the rule that a consumer looks up only its own records.
 func reconcileGroupMutants() []mutant {
 	call := version(rollingdeploy.Lookup, rollingdeploy.Call)
-	two := among(call, neighbor(call))
+	two := mixOf(call, neighbor(call))
 	// A consumer renames its source, and a different consumer reuses the old name.
 	renamed, successor := call, neighbor(call)
 	renamed.ReconcileGroup = "refunds-2"
 	successor.ReconcileGroup = call.ReconcileGroup
-	nameReused := among(version(rollingdeploy.AtMostOnce, rollingdeploy.Call), renamed, successor)
+	nameReused := mixOf(version(rollingdeploy.AtMostOnce, rollingdeploy.Call), renamed, successor)
 	return []mutant{
 		{
 			name: "a reconciler looks up another source's record", breaks: rollingdeploy.EffectAtMostOnce,
@@ -91,13 +91,13 @@ func reconcileGroupMutants() []mutant {
 // keyMutants break the rule that an unknown outcome protected only by an idempotency key may be retried or resolved
 // only by a version that also relies on that key.
 func keyMutants() []mutant {
-	lookupAndKey := among(version(rollingdeploy.Lookup, rollingdeploy.Call),
+	lookupAndKey := mixOf(version(rollingdeploy.Lookup, rollingdeploy.Call),
 		version(rollingdeploy.LookupKeyedRefund, rollingdeploy.Call))
 	return []mutant{
 		{
 			name:   "a claim without keys reruns a step that only its key protects",
 			breaks: rollingdeploy.EffectAtMostOnce,
-			scenario: among(version(rollingdeploy.SameKey, rollingdeploy.Call),
+			scenario: mixOf(version(rollingdeploy.SameKey, rollingdeploy.Call),
 				version(rollingdeploy.Lookup, rollingdeploy.Call)),
 			step: before(func(_ *store.Record, e *rules.Claim) { e.StepReliesOnKey = true }),
 		},
@@ -134,7 +134,7 @@ func keyMutants() []mutant {
 		},
 		{
 			name: "a lookup function resolves an AtMostOnce step", breaks: rollingdeploy.EffectAtMostOnce,
-			scenario: among(version(rollingdeploy.AtMostOnce, rollingdeploy.Call),
+			scenario: mixOf(version(rollingdeploy.AtMostOnce, rollingdeploy.Call),
 				version(rollingdeploy.Lookup, rollingdeploy.Call)),
 			step: after[rules.ReleaseClaim](func(_, next *store.Record, _ time.Time) {
 				next.Recovery.Mode = store.RerunUnlessStarted
@@ -143,29 +143,29 @@ func keyMutants() []mutant {
 	}
 }
 
-// keyDateMutants break the rules that write and read KeyExpiresAt.
-func keyDateMutants() []mutant {
+// keyExpiryMutants break the rules that write and read KeyExpiresAt.
+func keyExpiryMutants() []mutant {
 	sameKey, lookup := version(rollingdeploy.SameKey, rollingdeploy.Call),
 		version(rollingdeploy.Lookup, rollingdeploy.Call)
 	keyed := version(rollingdeploy.LookupKeyedRefund, rollingdeploy.Call)
-	ageing := among(keyed)
+	ageing := mixOf(keyed)
 	ageing.Slow = true
 	return []mutant{
 		{
 			name: "a claim does not record that it relies on keys", breaks: rollingdeploy.EffectAtMostOnce,
-			scenario: among(sameKey, lookup),
+			scenario: mixOf(sameKey, lookup),
 			step: after[rules.Claim](func(_, next *store.Record, _ time.Time) {
 				next.Downstream.KeyExpiresAt = time.Time{}
 			}),
 		},
 		{
 			name: "StartStep does not record that its step relies on its key", breaks: rollingdeploy.EffectAtMostOnce,
-			scenario: among(keyed, lookup),
+			scenario: mixOf(keyed, lookup),
 			step:     before(func(_ *store.Record, e *rules.StartStep) { e.KeyTTL = 0 }),
 		},
 		{
 			name: "StartStep keeps the previous step's reliance on its key", breaks: rollingdeploy.EffectAtMostOnce,
-			scenario: among(
+			scenario: mixOf(
 				version(rollingdeploy.LookupKeyedRefund, rollingdeploy.TwoSteps),
 				version(rollingdeploy.LookupKeyedBook, rollingdeploy.TwoSteps)),
 			step: after[rules.StartStep](func(rec, next *store.Record, _ time.Time) {
@@ -183,12 +183,12 @@ func keyDateMutants() []mutant {
 		},
 		{
 			name: "a resolution drops the reliance on a key", breaks: rollingdeploy.EffectAtMostOnce,
-			scenario: among(keyed, lookup),
+			scenario: mixOf(keyed, lookup),
 			step:     before(func(_ *store.Record, e *rules.Resolve) { e.KeyExpiresAt = time.Time{} }),
 		},
 		{
 			name: "a new attempt drops the reliance on a key", breaks: rollingdeploy.EffectAtMostOnce,
-			scenario: among(sameKey, keyed, lookup),
+			scenario: mixOf(sameKey, keyed, lookup),
 			step: after[rules.Claim](func(_, next *store.Record, _ time.Time) {
 				if next.State == store.StateInProgress && next.Recovery.Mode == store.RerunUnlessStarted {
 					next.Downstream.KeyExpiresAt = time.Time{}
@@ -197,7 +197,7 @@ func keyDateMutants() []mutant {
 		},
 		{
 			name: "a claim relies on a key that the provider has forgotten", breaks: rollingdeploy.EffectAtMostOnce,
-			scenario: among(sameKey, keyed),
+			scenario: mixOf(sameKey, keyed),
 			step: before(func(rec *store.Record, e *rules.Claim) {
 				if e.StepReliesOnKey {
 					rec.Downstream.KeyExpiresAt = time.Time{}
@@ -209,8 +209,8 @@ func keyDateMutants() []mutant {
 
 // crashMutants break the rules that record an unknown outcome after a crash in Rerun mode.
 func crashMutants() []mutant {
-	call := among(version(rollingdeploy.SameKey, rollingdeploy.Call), version(rollingdeploy.Lookup, rollingdeploy.Call))
-	steps := among(version(rollingdeploy.SameKey, rollingdeploy.OneStep),
+	call := mixOf(version(rollingdeploy.SameKey, rollingdeploy.Call), version(rollingdeploy.Lookup, rollingdeploy.Call))
+	steps := mixOf(version(rollingdeploy.SameKey, rollingdeploy.OneStep),
 		version(rollingdeploy.Lookup, rollingdeploy.OneStep))
 	return []mutant{
 		{
@@ -232,7 +232,7 @@ func crashMutants() []mutant {
 		},
 		{
 			name: "a crash does not record the step of a Call", breaks: rollingdeploy.EffectAtMostOnce,
-			scenario: among(version(rollingdeploy.SameKey, rollingdeploy.Call),
+			scenario: mixOf(version(rollingdeploy.SameKey, rollingdeploy.Call),
 				version(rollingdeploy.SameKey, rollingdeploy.Renamed)),
 			step: before(func(rec *store.Record, _ *rules.Claim) {
 				if rec.Recovery.HandlerKind == store.HandlerCall {
@@ -258,22 +258,22 @@ func errorMutants() []mutant {
 	return []mutant{
 		{
 			name: "an error before the first step leaves an unknown outcome", breaks: rollingdeploy.NoFalseDoubt,
-			scenario: among(sameKey),
+			scenario: mixOf(sameKey),
 			step:     asPlain,
 		},
 		{
 			name: "an error before the step of a Call leaves an unknown outcome", breaks: rollingdeploy.NoFalseDoubt,
-			scenario: among(version(rollingdeploy.SameKey, rollingdeploy.Call)), step: asPlain,
+			scenario: mixOf(version(rollingdeploy.SameKey, rollingdeploy.Call)), step: asPlain,
 		},
 		{
 			name: "a step that returns a plain error is assumed unpaid", breaks: rollingdeploy.EffectAtMostOnce,
-			scenario: among(sameKey, lookup),
+			scenario: mixOf(sameKey, lookup),
 			step: after[rules.ReleaseClaim](func(rec, next *store.Record, _ time.Time) {
 				next.UnknownEffect = rec.UnknownEffect
 			}),
 		},
 		{
-			name: "Permanent fails a step in doubt", breaks: rollingdeploy.FailedMeansNothing, scenario: among(sameKey),
+			name: "Permanent fails a step in doubt", breaks: rollingdeploy.FailedMeansNothing, scenario: mixOf(sameKey),
 			step: before(func(rec *store.Record, _ *rules.FailPermanently) {
 				rec.UnknownEffect = store.UnknownEffectNone
 			}),
@@ -300,7 +300,7 @@ func firstStepMutants() []mutant {
 		return d
 	}
 	sameKey := func(first, second rollingdeploy.HandlerVariant) rollingdeploy.Scenario {
-		return among(version(rollingdeploy.SameKey, first), version(rollingdeploy.SameKey, second))
+		return mixOf(version(rollingdeploy.SameKey, first), version(rollingdeploy.SameKey, second))
 	}
 	return []mutant{
 		{
@@ -320,9 +320,9 @@ func firstStepMutants() []mutant {
 	}
 }
 
-// vouchMutants break the rule that allow-retry lets a plain handler take over started steps only if the claim of a
+// retryMutants break the rule that allow-retry lets a plain handler take over started steps only if the claim of a
 // plain handler was previously rejected.
-func vouchMutants() []mutant {
+func retryMutants() []mutant {
 	steps, plain := version(rollingdeploy.Lookup, rollingdeploy.TwoSteps),
 		version(rollingdeploy.AtMostOnce, rollingdeploy.NoSteps)
 	vouchesIf := func(applies func(*store.Record) bool) rollingdeploy.ApplyFunc {
@@ -335,13 +335,13 @@ func vouchMutants() []mutant {
 	return []mutant{
 		{
 			name: "allow-retry approves a handler that was never rejected", breaks: rollingdeploy.EffectAtMostOnce,
-			scenario: withOverride(among(steps, plain)),
+			scenario: withOverride(mixOf(steps, plain)),
 			step:     vouchesIf(func(rec *store.Record) bool { return len(rec.Steps) > 0 }),
 		},
 		{
 			name:     "allow-retry approves a plain handler after a Job was rejected",
 			breaks:   rollingdeploy.EffectAtMostOnce,
-			scenario: withOverride(among(steps, plain, version(rollingdeploy.AtMostOnce, rollingdeploy.Job))),
+			scenario: withOverride(mixOf(steps, plain, version(rollingdeploy.AtMostOnce, rollingdeploy.Job))),
 			step:     vouchesIf(rules.WasJobHandlerRejected),
 		},
 	}
@@ -361,22 +361,22 @@ func startedStepMutants() []mutant {
 	return []mutant{
 		{
 			name: "a Job ignores steps started by a plain handler", breaks: rollingdeploy.EffectAtMostOnce,
-			scenario: among(version(rollingdeploy.AtMostOnce, rollingdeploy.TwoSteps), job),
+			scenario: mixOf(version(rollingdeploy.AtMostOnce, rollingdeploy.TwoSteps), job),
 			step:     before(func(_ *store.Record, e *rules.Claim) { e.IsJob = false }),
 		},
 		{
 			name: "a plain handler ignores the steps of a step-based handler", breaks: rollingdeploy.EffectAtMostOnce,
-			scenario: among(steps, version(rollingdeploy.AtMostOnce, rollingdeploy.NoSteps)),
+			scenario: mixOf(steps, version(rollingdeploy.AtMostOnce, rollingdeploy.NoSteps)),
 			step:     before(func(rec *store.Record, e *rules.Claim) { rec.Recovery.HandlerKind = e.HandlerKind }),
 		},
 		{
 			name: "a completed step does not count as started", breaks: rollingdeploy.EffectAtMostOnce,
-			scenario: among(steps, job),
+			scenario: mixOf(steps, job),
 			step:     hides(store.StepCompleted),
 		},
 		{
 			name: "a step in doubt does not count as started", breaks: rollingdeploy.NoStepBypassed,
-			scenario: among(steps, job),
+			scenario: mixOf(steps, job),
 			step:     hides(store.StepUnknown),
 		},
 	}
@@ -384,7 +384,7 @@ func startedStepMutants() []mutant {
 
 // expiryMutants each let one kind of unresolved operation expire.
 func expiryMutants() []mutant {
-	w := among(version(rollingdeploy.SameKey, rollingdeploy.TwoSteps))
+	w := mixOf(version(rollingdeploy.SameKey, rollingdeploy.TwoSteps))
 	w.Exhausts = true
 	expires := func(listed, partial, inDoubt bool) rollingdeploy.ApplyFunc {
 		return after[rules.ReleaseClaim](func(_, next *store.Record, now time.Time) {

@@ -23,9 +23,9 @@ type mutant struct {
 func TestMutantsAreCaught(t *testing.T) {
 	basetest.SkipUnlessLong(t)
 	t.Parallel()
-	all := slices.Concat(callMutants(), reconcileGroupMutants(), keyMutants(), keyDateMutants(), crashMutants(),
-		errorMutants(), firstStepMutants(), startedStepMutants(), vouchMutants(), correctionMutants(), expiryMutants(),
-		giveUpMutants(), finalEndMutants(), claimStepMutants())
+	all := slices.Concat(callMutants(), reconcileGroupMutants(), keyMutants(), keyExpiryMutants(), crashMutants(),
+		errorMutants(), firstStepMutants(), startedStepMutants(), retryMutants(), correctionMutants(), expiryMutants(),
+		giveUpMutants(), terminalStateMutants(), claimStepMutants())
 	t.Cleanup(func() {
 		basetest.AddSummaryLine(t, "%11d  mutants of the rules for versions and sources, all caught", len(all))
 	})
@@ -33,9 +33,9 @@ func TestMutantsAreCaught(t *testing.T) {
 }
 
 // These scenarios are small, so they are not restricted to long test runs.
-func TestMutantsOfTheRulesForJobsAreCaught(t *testing.T) {
+func TestMutantsOfJobRulesAreCaught(t *testing.T) {
 	t.Parallel()
-	wantCaught(t, slices.Concat(jobEndMutants(), repeatableJobMutants()))
+	wantCaught(t, slices.Concat(jobFailureMutants(), repeatableJobMutants()))
 }
 
 func wantCaught(t *testing.T, all []mutant) {
@@ -58,8 +58,8 @@ func wantCaught(t *testing.T, all []mutant) {
 	}
 }
 
-// among returns a scenario in which the given versions make up to three attempts in total.
-func among(versions ...rollingdeploy.Version) rollingdeploy.Scenario {
+// mixOf returns a scenario in which the given versions make up to three attempts in total.
+func mixOf(versions ...rollingdeploy.Version) rollingdeploy.Scenario {
 	return rollingdeploy.Scenario{Versions: versions, Attempts: 3}
 }
 
@@ -100,13 +100,13 @@ func claimStepMutants() []mutant {
 	return []mutant{
 		{
 			name: "an error before the request leaves the step marked as started", breaks: rollingdeploy.NoFalseDoubt,
-			scenario: among(call),
+			scenario: mixOf(call),
 			step:     before(func(_ *store.Record, e *rules.ReleaseClaim) { e.StepOutcomes = nil }),
 		},
 		{
 			name:     "the claim's step record omits the key's TTL",
 			breaks:   rollingdeploy.EffectAtMostOnce,
-			scenario: among(version(rollingdeploy.LookupKeyedRefund, rollingdeploy.Call), call),
+			scenario: mixOf(version(rollingdeploy.LookupKeyedRefund, rollingdeploy.Call), call),
 			step:     before(func(_ *store.Record, e *rules.Claim) { e.KeyTTL = 0 }),
 		},
 	}
@@ -114,7 +114,7 @@ func claimStepMutants() []mutant {
 
 // giveUpMutants break the rule that a handler cannot give up after a possible effect.
 func giveUpMutants() []mutant {
-	job := among(version(rollingdeploy.AtLeastOnce, rollingdeploy.Job))
+	job := mixOf(version(rollingdeploy.AtLeastOnce, rollingdeploy.Job))
 	return []mutant{
 		{
 			name: "a Job gives up after an in-doubt attempt", breaks: rollingdeploy.NoticeIsTrue, scenario: job,

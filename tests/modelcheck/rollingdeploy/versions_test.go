@@ -25,8 +25,8 @@ func everyRecovery(handlers ...rollingdeploy.HandlerVariant) (all []rollingdeplo
 	return all
 }
 
-// growing returns the versions of a handler that gains or loses steps.
-func growing() []rollingdeploy.Version {
+// stepVariants returns the versions of a handler that gains or loses steps.
+func stepVariants() []rollingdeploy.Version {
 	return everyRecovery(rollingdeploy.Job, rollingdeploy.NoSteps, rollingdeploy.Call, rollingdeploy.OneStep,
 		rollingdeploy.TwoSteps)
 }
@@ -49,7 +49,7 @@ func consumers(versions ...rollingdeploy.Version) (all []rollingdeploy.Version) 
 	return all
 }
 
-func TestPromisesHoldAcrossVersionsAndSources(t *testing.T) {
+func TestInvariantsHoldAcrossVersionsAndSources(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	for name, w := range scenarios() {
@@ -66,13 +66,13 @@ func TestPromisesHoldAcrossVersionsAndSources(t *testing.T) {
 }
 
 // Each delivery can go to either version, so the search covers both the upgrade and the rollback.
-func TestPromisesHoldFromAPaymentToAJobAndBack(t *testing.T) {
+func TestInvariantsHoldWhenSwitchingBetweenCallAndJob(t *testing.T) {
 	t.Parallel()
 	job := version(rollingdeploy.AtLeastOnce, rollingdeploy.Job)
 	for _, recovery := range []rollingdeploy.Recovery{
 		rollingdeploy.AtMostOnce, rollingdeploy.SameKey, rollingdeploy.Lookup,
 	} {
-		w := withOverride(among(job, version(recovery, rollingdeploy.Call)))
+		w := withOverride(mixOf(job, version(recovery, rollingdeploy.Call)))
 		w.Exhausts = true
 		if found := rollingdeploy.Search(w, rollingdeploy.ApplyProductionRules); found.Broken != 0 {
 			t.Errorf("\n%s", found.Counterexample)

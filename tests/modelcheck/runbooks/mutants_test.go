@@ -40,9 +40,9 @@ func TestMutantsAreCaught(t *testing.T) {
 		{"resolve needs no --skip-steps", onDecide(triage.ActionResolve, skip), twoSteps, runbooks.CompletedIsPaid},
 		{"bulk ignores the time", onPlanBulk(ignoreTime), withList, runbooks.PaidOnce},
 		{"bulk ignores the state", onPlanBulk(ignoreState), withList, runbooks.PaidOnce},
-		{"allow-retry ignores search lag", onDecide(triage.ActionAllowRetry, hurry), late, runbooks.PaidOnce},
-		{"terminate ignores search lag", onDecide(triage.ActionTerminate, hurry), late, runbooks.NoHiddenPayment},
-		{"terminate unlocks allow-retry", onDecide(triage.ActionAllowRetry, hurryIfEnded), late, runbooks.PaidOnce},
+		{"allow-retry ignores search lag", onDecide(triage.ActionAllowRetry, noWait), late, runbooks.PaidOnce},
+		{"terminate ignores search lag", onDecide(triage.ActionTerminate, noWait), late, runbooks.NoHiddenPayment},
+		{"terminate unlocks allow-retry", onDecide(triage.ActionAllowRetry, noWaitIfEnded), late, runbooks.PaidOnce},
 		{"bulk accepts a list that was made too early", onPlanBulk(postdate), late, runbooks.PaidOnce},
 		{"redrive sends every dead letter", onPreview(sendAll), small, runbooks.RedriveLeavesEnded},
 		{
@@ -123,15 +123,15 @@ func forget(ctx context.Context, c *triage.Client, rec store.Record, d triage.De
 	return overwrite(ctx, c, after)
 }
 
-// hurry applies the decision without waiting for maxLatency to pass.
-func hurry(ctx context.Context, c *triage.Client, rec store.Record, d triage.Decision) (store.Record, error) {
+// noWait applies the decision without waiting for maxLatency to pass.
+func noWait(ctx context.Context, c *triage.Client, rec store.Record, d triage.Decision) (store.Record, error) {
 	rec.Recovery.MaxLatency = 0
 	return c.Decide(ctx, rec, d)
 }
 
-func hurryIfEnded(ctx context.Context, c *triage.Client, rec store.Record, d triage.Decision) (store.Record, error) {
+func noWaitIfEnded(ctx context.Context, c *triage.Client, rec store.Record, d triage.Decision) (store.Record, error) {
 	if rec.Terminal() {
-		return hurry(ctx, c, rec, d)
+		return noWait(ctx, c, rec, d)
 	}
 	return c.Decide(ctx, rec, d)
 }

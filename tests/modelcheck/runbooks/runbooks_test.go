@@ -54,7 +54,7 @@ func requireInvariantsHold(t *testing.T, w runbooks.Scenario) (states int) {
 	return found.States
 }
 
-func TestPromisesHoldForTruthfulOperators(t *testing.T) {
+func TestInvariantsHoldWhenOperatorsFollowRunbooks(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	usual := []runbooks.Scenario{
@@ -101,7 +101,7 @@ func describe(w runbooks.Scenario) string {
 }
 
 // If the search stops finding this history, delete CompletedIsPaidAfterLostRetry and its paragraph in the docs.
-func TestLostRetryThatWasDeclinedLateEndsDoneButUnpaid(t *testing.T) {
+func TestRestoreAfterLateDeclineCanLeaveRecordCompletedButUnpaid(t *testing.T) {
 	basetest.SkipUnlessLong(t)
 	t.Parallel()
 	w := runbooks.Scenario{Recovery: runbooks.SameKey, Handler: runbooks.Call, Decisions: 2, Faults: 2, Restore: true}
@@ -131,7 +131,7 @@ func TestSecondRetryOfAnImportedRecordGetsNewKeys(t *testing.T) {
 
 // This guards against a search that passes vacuously, because the real code rejects every command or one of the model's
 // preconditions is never true.
-func TestEveryEventHappensUnlessItMustNot(t *testing.T) {
+func TestSearchReachesEveryPossibleEvent(t *testing.T) {
 	t.Parallel()
 	counts := map[string]int{}
 	for _, w := range []runbooks.Scenario{

@@ -11,18 +11,18 @@ import (
 // An idempotency key must stay the same when the producer retries. A key copied from a trace, request or message ID
 // changes with each attempt, so a retry would repeat the side effect. This file detects such keys in sampled messages.
 
-// An idStability is a guess, based on an ID's name, at whether the ID stays the same when the producer retries.
-type idStability int
+// An idLifetime is a guess, based on an ID's name, at whether the ID stays the same when the producer retries.
+type idLifetime int
 
 const (
-	lifetimeStable          idStability = iota // nothing suggests that the ID changes
-	lifetimeMaybePerAttempt                    // some producers generate a new ID for each attempt
-	lifetimePerAttempt                         // every attempt has a new ID
+	lifetimeStable          idLifetime = iota // nothing suggests that the ID changes
+	lifetimeMaybePerAttempt                   // some producers generate a new ID for each attempt
+	lifetimePerAttempt                        // every attempt has a new ID
 )
 
 // findShortLivedIDWithKey searches m for a short-lived ID, such as a trace ID, that contains key. It skips the
 // attributes listed in own, which carry the key itself.
-func findShortLivedIDWithKey(m *queue.Message, key string, own ...string) (name string, lifetime idStability) {
+func findShortLivedIDWithKey(m *queue.Message, key string, own ...string) (name string, lifetime idLifetime) {
 	if key == "" {
 		return "", lifetimeStable
 	}
@@ -44,7 +44,7 @@ func findShortLivedIDWithKey(m *queue.Message, key string, own ...string) (name 
 
 // guessIDLifetime classifies an ID by matching its attribute name against names that libraries and brokers commonly
 // use. Application-specific names, such as refund_request_id, are assumed to be stable.
-func guessIDLifetime(name string) idStability {
+func guessIDLifetime(name string) idLifetime {
 	name = strings.Map(func(r rune) rune {
 		if unicode.IsLetter(r) || unicode.IsDigit(r) {
 			return unicode.ToLower(r)

@@ -7,7 +7,7 @@ import (
 )
 
 // Using a per-attempt ID as the key is a mistake, whereas using a business ID is fine.
-func TestTwinsOfTheKey(t *testing.T) {
+func TestKeyCopiedFromPerAttemptIDIsDetected(t *testing.T) {
 	const (
 		uuid  = "0b7e3c2a-5c0f-4c8e-9a50-2f6f0a7f1c11"
 		ulid  = "01JGFJJZ008H7ZJ5M0C3V4T6QX"
@@ -15,7 +15,7 @@ func TestTwinsOfTheKey(t *testing.T) {
 	)
 	for _, c := range []struct {
 		name, value, key string
-		want             idStability
+		want             idLifetime
 	}{
 		{"message_id", uuid, uuid, lifetimePerAttempt},
 		{"MessageId", uuid, uuid, lifetimePerAttempt},

@@ -2,7 +2,7 @@ package demo
 
 import "testing"
 
-func TestVerdictFails(t *testing.T) {
+func TestReportFailsOnDiscrepancies(t *testing.T) {
 	t.Parallel()
 	type ids = map[string][]string
 	one := ids{"a": {"1"}}

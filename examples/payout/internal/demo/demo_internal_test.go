@@ -44,7 +44,7 @@ func TestEveryFaultWithEveryOutcomePaysOnce(t *testing.T) {
 	}
 }
 
-func TestOperatorResolvesWhereNoLookupCan(t *testing.T) {
+func TestOperatorResolvesOutcomeWhenLookupCannot(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	wantPaidOnce(t, scenario{search: searchIsDown, fault: lostResponse}, "runs resolve")
@@ -52,7 +52,7 @@ func TestOperatorResolvesWhereNoLookupCan(t *testing.T) {
 	wantPaidOnce(t, scenario{outcome: declines, fault: lostRequest}, "runs allow-retry")
 }
 
-func TestLookupThatFindsNothingIsCaughtPayingTwice(t *testing.T) {
+func TestDoublePaymentCausedByFaultyLookupIsDetected(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{search: searchFindsNothing, fault: lostResponse}, func(t *testing.T, h harness) {
 		must(t, h.run(t.Context()))

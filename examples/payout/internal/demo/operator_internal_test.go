@@ -25,7 +25,7 @@ func (h harness) redriveAfterTheWindow() {
 	h.work()
 }
 
-func TestDeclineThatAnOperatorHasOverruledIsNeverPaidAgain(t *testing.T) {
+func TestPayAgainIsRejectedAfterOperatorOverridesDecline(t *testing.T) {
 	t.Parallel()
 	for _, action := range []admin.Action{admin.ActionTerminate, admin.ActionResolve} {
 		withHarness(t, scenario{outcome: declines}, func(t *testing.T, h harness) {
@@ -94,7 +94,7 @@ func TestWronglyTerminatedOrderIsNeitherClosedNorPaidAgain(t *testing.T) {
 	})
 }
 
-func TestTransferOfAnotherOrderIsRejected(t *testing.T) {
+func TestTransferBelongingToAnotherOrderIsRejected(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{outcome: failsLater}, func(t *testing.T, h harness) {
 		h.requestAndWork()

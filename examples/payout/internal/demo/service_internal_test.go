@@ -72,7 +72,7 @@ func (hangingTable) Get(ctx context.Context, _ string) (pay.Payout, error) {
 	return pay.Payout{}, ctx.Err()
 }
 
-func TestPollEndsWithABoundedErrorInAnOutage(t *testing.T) {
+func TestPollTimesOutAndTruncatesErrorsDuringOutage(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{}, func(t *testing.T, h harness) {
 		h.app.Table = hangingTable{}

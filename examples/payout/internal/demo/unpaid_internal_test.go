@@ -52,7 +52,7 @@ func (nightlyStatementBank) Statement(context.Context, time.Time, time.Time) ([]
 	return nil, nil
 }
 
-func TestCloseFindsATransferThatTheStatementLacks(t *testing.T) {
+func TestCloseFindsTransferMissingFromStatement(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{fault: lostResponse, search: searchIsDown}, func(t *testing.T, h harness) {
 		h.requestAndWork()
@@ -73,7 +73,7 @@ func TestFailedTransferCannotBeAttachedWhileARetryIsInFlight(t *testing.T) {
 	})
 }
 
-func TestFailedTransferDoesNotFailATryThatHasAnother(t *testing.T) {
+func TestPayoutDoesNotFailWhileSecondTransferIsPending(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{fault: lostResponse, search: searchIsDown}, func(t *testing.T, h harness) {
 		h.requestAndWork()
@@ -87,7 +87,7 @@ func TestFailedTransferDoesNotFailATryThatHasAnother(t *testing.T) {
 	})
 }
 
-func TestPendingPayoutCanFollowAnotherTransferOfItsTry(t *testing.T) {
+func TestSecondTransferCanBeAttachedToPendingPayout(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{outcome: failsLater}, func(t *testing.T, h harness) {
 		h.requestAndWork()
@@ -101,7 +101,7 @@ func TestPendingPayoutCanFollowAnotherTransferOfItsTry(t *testing.T) {
 	})
 }
 
-func TestFailureThatTheBankHasRevokedIsNotPaidAgain(t *testing.T) {
+func TestPayAgainIsRejectedIfFailedTransferLaterSucceeds(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{outcome: failsLater}, func(t *testing.T, h harness) {
 		h.requestAndWork()
@@ -112,7 +112,7 @@ func TestFailureThatTheBankHasRevokedIsNotPaidAgain(t *testing.T) {
 	})
 }
 
-func TestOrderUnderANewKeyPaysNothing(t *testing.T) {
+func TestOrderResentWithNewKeyDoesNotPayAgain(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{}, func(t *testing.T, h harness) {
 		h.requestAndWork()
@@ -130,7 +130,7 @@ func (t retryingTable) Save(ctx context.Context, p pay.Payout) error {
 	return t.Table.Save(ctx, p)
 }
 
-func TestCloseNamesItsOperatorAfterALostResponse(t *testing.T) {
+func TestCloseReportsWhoClosedPayoutAfterLostResponse(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{outcome: declines}, func(t *testing.T, h harness) {
 		h.requestAndWork()
@@ -151,7 +151,7 @@ func TestOrderThatWasResolvedByMistakeCanBeClosed(t *testing.T) {
 	})
 }
 
-func TestQueuedPayoutIsEitherClosedOrOrdered(t *testing.T) {
+func TestQueuedPayoutIsEitherClosedOrSentToBank(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{}, func(t *testing.T, h harness) {
 		must(t, h.app.Request(t.Context(), customer, payoutID, "ann", payoutCents))
@@ -180,7 +180,7 @@ func TestCloseNeedsMaxLatency(t *testing.T) {
 	})
 }
 
-func TestReturnIsSavedOnceItsOrderHasEnded(t *testing.T) {
+func TestReturnedTransferIsSavedOnlyAfterOrderIsFinal(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{fault: lostResponse, search: searchIsDown}, func(t *testing.T, h harness) {
 		h.requestAndWork()
@@ -199,7 +199,7 @@ func TestReturnIsSavedOnceItsOrderHasEnded(t *testing.T) {
 
 // The table is restored from a backup that contains only the original request. After the backup was taken, the bank
 // declined the first try and accepted the second.
-func TestRestoredRowPaysAgainUnlessItGetsTheLatestTry(t *testing.T) {
+func TestRestoredRowPaysAgainUnlessUpdatedToLatestTry(t *testing.T) {
 	t.Parallel()
 	for repair, want := range map[bool]state{
 		true:  {status: pay.Pending, try: 2, transfers: 1},

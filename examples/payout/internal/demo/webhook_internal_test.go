@@ -8,7 +8,7 @@ import (
 	"github.com/claimonce/claimonce/examples/payout/pay"
 )
 
-func TestWebhookEndsAPayoutWithoutAPoll(t *testing.T) {
+func TestWebhookCompletesPayoutWithoutPolling(t *testing.T) {
 	t.Parallel()
 	for _, timing := range []webhookTiming{once, twice} {
 		withHarness(t, scenario{webhook: timing}, func(_ *testing.T, h harness) {
@@ -19,7 +19,7 @@ func TestWebhookEndsAPayoutWithoutAPoll(t *testing.T) {
 	}
 }
 
-func TestPollEndsAPayoutWhoseWebhookCameEarly(t *testing.T) {
+func TestPollCompletesPayoutAfterEarlyWebhook(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{webhook: early}, func(_ *testing.T, h harness) {
 		h.requestAndWork()
@@ -29,7 +29,7 @@ func TestPollEndsAPayoutWhoseWebhookCameEarly(t *testing.T) {
 	})
 }
 
-func TestPollEndsAPayoutWithoutAWebhookEvenAfterTheWindow(t *testing.T) {
+func TestPollCompletesPayoutWithoutWebhookAfterRecordExpires(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{webhook: never}, func(t *testing.T, h harness) {
 		h.requestAndWork()
@@ -45,7 +45,7 @@ func TestPollEndsAPayoutWithoutAWebhookEvenAfterTheWindow(t *testing.T) {
 	})
 }
 
-func TestNothingThatComesAfterTheWindowPaysAgain(t *testing.T) {
+func TestDuplicatesDoNotPayAgainAfterRecordExpires(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{}, func(t *testing.T, h harness) {
 		h.requestAndWork()
@@ -59,7 +59,7 @@ func TestNothingThatComesAfterTheWindowPaysAgain(t *testing.T) {
 	})
 }
 
-func TestWebhookOfAnEarlierTryDoesNotFailTheNext(t *testing.T) {
+func TestStaleWebhookDoesNotFailTheNextTry(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{outcome: failsLater}, func(t *testing.T, h harness) {
 		h.requestAndWork()
@@ -112,7 +112,7 @@ func TestWebhookResponses(t *testing.T) {
 	})
 }
 
-func TestStatementFindsAMissedReturnAndAWrongFailure(t *testing.T) {
+func TestStatementRevealsStatusMismatchesAndMissingTransfers(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{}, func(t *testing.T, h harness) {
 		h.requestAndWork()
@@ -132,7 +132,7 @@ func TestStatementFindsAMissedReturnAndAWrongFailure(t *testing.T) {
 	})
 }
 
-func TestWebhookOfAReturnIsRejectedUntilTheAPIShowsIt(t *testing.T) {
+func TestReturnWebhookIsRejectedUntilBankAPIConfirmsIt(t *testing.T) {
 	t.Parallel()
 	withHarness(t, scenario{}, func(t *testing.T, h harness) {
 		h.app.Logger = nil // The rejection is logged, which must work without a Logger.

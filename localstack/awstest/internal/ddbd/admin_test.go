@@ -71,7 +71,7 @@ func TestCreateTableRejections(t *testing.T) {
 	}
 }
 
-func TestListTablesInPages(t *testing.T) {
+func TestListTablesPaginates(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	for i := range 4 {
@@ -87,7 +87,7 @@ func TestListTablesInPages(t *testing.T) {
 	h.rejected("ListTables", `{'Limit':101}`, "ValidationException", "Member must have value less than or equal to 100")
 }
 
-func TestTimeToLiveCalls(t *testing.T) {
+func TestUpdateAndDescribeTimeToLive(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	set := func(attribute string, on bool) string {

@@ -68,11 +68,11 @@ func (in *queryOrScanInput) check() error {
 	return nil
 }
 
-// takeSkipOrStop tells a pager to take a row, skip it or stop.
-type takeSkipOrStop uint8
+// rowAction tells a pager to take a row, skip it or stop.
+type rowAction uint8
 
 const (
-	rowTake takeSkipOrStop = iota
+	rowTake rowAction = iota
 	rowSkip
 	rowStop
 )
@@ -82,7 +82,7 @@ type pageRowSelector struct {
 	tableOrIndexSnapshot
 	limit    int // 0 means no limit
 	filter   expr.Condition
-	classify func(rowKey) takeSkipOrStop
+	classify func(rowKey) rowAction
 }
 
 // readPage reads rows until it reaches the limit or maxPageBytes. Like DynamoDB, it returns a LastEvaluatedKey even if

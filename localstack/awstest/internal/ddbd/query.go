@@ -45,7 +45,7 @@ func (s *Server) query(in *queryInput) (any, error) {
 		return nil, err
 	}
 	p := pageRowSelector{
-		tableOrIndexSnapshot: v, limit: in.limit(), filter: parsed.filter, classify: q.takeSkipOrStopFunc(),
+		tableOrIndexSnapshot: v, limit: in.limit(), filter: parsed.filter, classify: q.rowClassifier(),
 	}
 	return in.buildOutput(t, p, parsed.projection, q.rows(v.rows)), nil
 }
@@ -94,11 +94,11 @@ func (q *queryKeyRange) rows(r *sortedRows) iter.Seq[row] {
 	}
 }
 
-// takeSkipOrStopFunc returns the row classifier for the query. Matching rows are contiguous, so the classifier stops at
+// rowClassifier returns the row classifier for the query. Matching rows are contiguous, so the classifier stops at
 // the first mismatch after a match, or at the end of the partition.
-func (q *queryKeyRange) takeSkipOrStopFunc() func(rowKey) takeSkipOrStop {
+func (q *queryKeyRange) rowClassifier() func(rowKey) rowAction {
 	part, started := q.key.Hash.OrderPreservingEncoding(), false
-	return func(k rowKey) takeSkipOrStop {
+	return func(k rowKey) rowAction {
 		switch {
 		case k.part != part:
 			return rowStop
@@ -154,7 +154,7 @@ func (s *Server) scan(in *scanInput) (any, error) {
 		}
 		after = &start
 	}
-	judge := func(k rowKey) takeSkipOrStop {
+	judge := func(k rowKey) rowAction {
 		switch at := k.scanSegment(total); {
 		case at > segment:
 			return rowStop

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// withSort returns a harness with an extra table, "two", which has the partition key p (S) and the sort key s (N). The
+// newSortKeyHarness returns a harness with an extra table, "two", which has the partition key p (S) and the sort key s (N). The
 // table has two indexes on s2 (S): "keys" projects only the keys, and "some" also projects x.
-func withSort(t *testing.T) *harness {
+func newSortKeyHarness(t *testing.T) *harness {
 	t.Helper()
 	h := newHarness(t)
 	h.must("CreateTable",
@@ -34,8 +34,8 @@ func withSort(t *testing.T) *harness {
 	return h
 }
 
-// sorts returns the sort keys of the items in page, separated by spaces.
-func sorts(page obj) string {
+// sortKeys returns the sort keys of the items in page, separated by spaces.
+func sortKeys(page obj) string {
 	var out []string
 	for _, i := range page["Items"].([]any) {
 		out = append(out, i.(obj)["s"].(obj)["N"].(string))
@@ -45,7 +45,7 @@ func sorts(page obj) string {
 
 func TestQueryRanges(t *testing.T) {
 	t.Parallel()
-	h := withSort(t)
+	h := newSortKeyHarness(t)
 	for _, tt := range []struct{ cond, values, want string }{
 		{"p = :p", "", "-20 -3 0 2 9 10 100"},
 		{"p = :p AND s = :x", `,':x':{'N':'9.0'}`, "9"},
@@ -58,10 +58,10 @@ func TestQueryRanges(t *testing.T) {
 	} {
 		query := `{'TableName':'two','KeyConditionExpression':'` + tt.cond +
 			`','ExpressionAttributeValues':{':p':{'S':'a'}` + tt.values + `}`
-		if got := sorts(h.must("Query", query+`}`)); got != tt.want {
+		if got := sortKeys(h.must("Query", query+`}`)); got != tt.want {
 			t.Errorf("%s: got %q, want %q", tt.cond, got, tt.want)
 		}
-		back := strings.Fields(sorts(h.must("Query", query+`,'ScanIndexForward':false}`)))
+		back := strings.Fields(sortKeys(h.must("Query", query+`,'ScanIndexForward':false}`)))
 		for i, j := 0, len(back)-1; i < j; i, j = i+1, j-1 {
 			back[i], back[j] = back[j], back[i]
 		}
@@ -107,16 +107,16 @@ func (h *harness) pages(op, body string) (pages []obj) {
 	return nil
 }
 
-func TestQueryPages(t *testing.T) {
+func TestQueryPaginates(t *testing.T) {
 	t.Parallel()
-	h := withSort(t)
+	h := newSortKeyHarness(t)
 	body := `{'TableName':'two','Limit':2,'KeyConditionExpression':'p = :p','FilterExpression':'#x = :x',` +
 		`'ExpressionAttributeNames':{'#x':'x'},'ExpressionAttributeValues':{':p':{'S':'a'},':x':{'S':'x'}}`
 	for _, forward := range []string{"true", "false"} {
 		got := ""
 		pages := h.pages("Query", body+`,'ScanIndexForward':`+forward+`}`)
 		for _, p := range pages {
-			got += sorts(p) + "|"
+			got += sortKeys(p) + "|"
 		}
 		want := "-20 -3|0 2|9 10|100|"
 		if forward == "false" {
@@ -131,19 +131,19 @@ func TestQueryPages(t *testing.T) {
 }
 
 // A page that reaches its limit exactly at the last item still has a LastEvaluatedKey.
-func TestLimitAtTheEndGivesAnotherPage(t *testing.T) {
+func TestLimitReachedAtLastItemYieldsEmptyFinalPage(t *testing.T) {
 	t.Parallel()
-	h := withSort(t)
+	h := newSortKeyHarness(t)
 	pages := h.pages("Query",
 		`{'TableName':'two','Limit':7,'KeyConditionExpression':'p = :p','ExpressionAttributeValues':{':p':{'S':'a'}}}`)
-	if len(pages) != 2 || sorts(pages[1]) != "" {
+	if len(pages) != 2 || sortKeys(pages[1]) != "" {
 		t.Errorf("got %d pages, want a full page followed by an empty one", len(pages))
 	}
 }
 
 func TestIndexProjections(t *testing.T) {
 	t.Parallel()
-	h := withSort(t)
+	h := newSortKeyHarness(t)
 	first := func(index, rest string) any {
 		out := h.must("Query", `{'TableName':'two','IndexName':'`+index+
 			`','Limit':1,'KeyConditionExpression':'s2 = :i','ExpressionAttributeValues':{':i':{'S':'i'}}`+rest+`}`)
@@ -187,7 +187,7 @@ func TestUpdateTableAddsIndex(t *testing.T) {
 
 func TestQueryRejections(t *testing.T) {
 	t.Parallel()
-	h := withSort(t)
+	h := newSortKeyHarness(t)
 	base := `{'TableName':'two','KeyConditionExpression':'p = :p','ExpressionAttributeValues':{':p':{'S':'a'}}`
 	for rest, message := range map[string]string{
 		`,'Limit':0`:       "Member must have value greater than or equal to 1",

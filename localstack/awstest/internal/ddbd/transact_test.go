@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestTransactionTokens(t *testing.T) {
+func TestTransactionTokenDeduplicatesForTenMinutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
 		add := func(token string, n int) string {
@@ -32,7 +32,7 @@ func TestTransactionTokens(t *testing.T) {
 }
 
 // A canceled transaction has no effect, so a retry with the same token must run rather than be deduplicated.
-func TestCancelledTransactionFreesItsToken(t *testing.T) {
+func TestCanceledTransactionReleasesToken(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	body := `{'ClientRequestToken':'tok','TransactItems':[{'Update':{'TableName':'ttt','Key':{'pk':{'S':'c'}},` +

@@ -68,7 +68,7 @@ func TestUpdateItem(t *testing.T) {
 
 // If the item does not exist, an update that only removes attributes is a no-op and does not create it. In that case,
 // even an invalid document path is not an error.
-func TestTakingFromNothingCreatesNothing(t *testing.T) {
+func TestRemoveDoesNotCreateMissingItem(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	for _, update := range []string{"REMOVE a", "REMOVE a.b", "REMOVE a[0]"} {
@@ -217,7 +217,7 @@ func TestValuesRoundTripExactly(t *testing.T) {
 	h.same(h.item(`日本\u0000é<>&\u2028`), item)
 }
 
-func TestNumbersAreNormalised(t *testing.T) {
+func TestNumbersAreNormalized(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	for in, want := range map[string]string{

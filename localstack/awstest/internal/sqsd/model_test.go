@@ -14,30 +14,30 @@ import (
 
 // model is a reference queue that is simple enough to be obviously correct: a list that is scanned on every operation.
 type model struct {
-	list        []*kept
+	list        []*modelMsg
 	readyGroups []string // groups with a deliverable message, longest-waiting first
 	now         time.Time
 	serial      int
 }
 
-type kept struct {
+type modelMsg struct {
 	body, group, handle string
 	serial, receives    int
 	visible             time.Time
 	flying              bool
 }
 
-func (k *kept) inFlight(now time.Time) bool { return k.flying && k.visible.After(now) }
+func (k *modelMsg) inFlight(now time.Time) bool { return k.flying && k.visible.After(now) }
 
 // blocked reports whether an older message in k's group is in flight or delayed.
-func (m *model) blocked(k *kept) bool {
-	return slices.ContainsFunc(m.list, func(o *kept) bool {
+func (m *model) blocked(k *modelMsg) bool {
+	return slices.ContainsFunc(m.list, func(o *modelMsg) bool {
 		return k.group != "" && o.group == k.group && o.serial < k.serial && o.visible.After(m.now)
 	})
 }
 
-func (m *model) ready() []*kept {
-	var out []*kept
+func (m *model) ready() []*modelMsg {
+	var out []*modelMsg
 	for _, k := range m.list {
 		if !k.visible.After(m.now) && !m.blocked(k) {
 			out = append(out, k)
@@ -50,7 +50,7 @@ func (m *model) ready() []*kept {
 func (m *model) updateReadyGroups() {
 	ready := m.ready()
 	m.readyGroups = slices.DeleteFunc(m.readyGroups, func(group string) bool {
-		return !slices.ContainsFunc(ready, func(k *kept) bool { return k.group == group })
+		return !slices.ContainsFunc(ready, func(k *modelMsg) bool { return k.group == group })
 	})
 	for _, k := range ready {
 		if !slices.Contains(m.readyGroups, k.group) {
@@ -74,15 +74,15 @@ func (m *model) counts() string {
 	return fmt.Sprint(visible, inFlight, delayed)
 }
 
-// walk applies the same random operations to a queue and to the model.
-type walk struct {
+// randomWalk applies the same random operations to a queue and to the model.
+type randomWalk struct {
 	*harness
 
 	queue string
 	fifo  bool
 	rand  *rand.Rand
 	m     model
-	past  []*kept // snapshots of received messages; some of their receipt handles are stale
+	past  []*modelMsg // snapshots of received messages; some of their receipt handles are stale
 }
 
 func TestQueueAgainstModel(t *testing.T) {
@@ -92,7 +92,7 @@ func TestQueueAgainstModel(t *testing.T) {
 			t.Run(fmt.Sprint(name, seed), func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
-					w := &walk{
+					w := &randomWalk{
 						harness: newHarness(t), queue: url + name, fifo: name != "q",
 						rand: rand.New(rand.NewPCG(seed, 1)),
 					}
@@ -110,7 +110,7 @@ func TestQueueAgainstModel(t *testing.T) {
 	}
 }
 
-func (w *walk) step() {
+func (w *randomWalk) step() {
 	w.Helper()
 	w.m.now = time.Now()
 	switch w.rand.IntN(10) {
@@ -138,9 +138,9 @@ func (w *walk) step() {
 	}
 }
 
-func (w *walk) send() {
+func (w *randomWalk) send() {
 	w.m.serial++
-	k := &kept{body: fmt.Sprint(w.m.serial), serial: w.m.serial}
+	k := &modelMsg{body: fmt.Sprint(w.m.serial), serial: w.m.serial}
 	in := fields{"QueueUrl": w.queue, "MessageBody": k.body}
 	delay := w.rand.IntN(3) * 10
 	k.visible = w.m.now.Add(time.Duration(delay) * time.Second)
@@ -157,11 +157,11 @@ func (w *walk) send() {
 	w.m.list = append(w.m.list, k)
 }
 
-func (w *walk) receive() {
+func (w *randomWalk) receive() {
 	w.Helper()
 	limit, hidden := 1+w.rand.IntN(4), w.rand.IntN(40)
 	want := w.m.ready()
-	slices.SortStableFunc(want, func(a, b *kept) int {
+	slices.SortStableFunc(want, func(a, b *modelMsg) int {
 		return cmp.Compare(slices.Index(w.m.readyGroups, a.group), slices.Index(w.m.readyGroups, b.group))
 	})
 	want = want[:min(limit, len(want))]
@@ -190,18 +190,18 @@ func (w *walk) receive() {
 
 // pick returns a random recent receipt handle and its message, which is nil if it has been deleted. The handle is empty
 // if nothing has been received yet.
-func (w *walk) pick() (handle string, k *kept) {
+func (w *randomWalk) pick() (handle string, k *modelMsg) {
 	if len(w.past) == 0 {
 		return "", nil
 	}
 	p := w.past[max(0, len(w.past)-1-w.rand.IntN(8))]
-	if i := slices.IndexFunc(w.m.list, func(k *kept) bool { return k.serial == p.serial }); i >= 0 {
+	if i := slices.IndexFunc(w.m.list, func(k *modelMsg) bool { return k.serial == p.serial }); i >= 0 {
 		return p.handle, w.m.list[i]
 	}
 	return p.handle, nil
 }
 
-func (w *walk) erase() {
+func (w *randomWalk) erase() {
 	w.Helper()
 	handle, k := w.pick()
 	if handle == "" {
@@ -214,11 +214,11 @@ func (w *walk) erase() {
 	}
 	w.call("DeleteMessage", in)
 	if k != nil && k.handle == handle {
-		w.m.list = slices.DeleteFunc(w.m.list, func(o *kept) bool { return o == k })
+		w.m.list = slices.DeleteFunc(w.m.list, func(o *modelMsg) bool { return o == k })
 	}
 }
 
-func (w *walk) hide() {
+func (w *randomWalk) hide() {
 	w.Helper()
 	handle, k := w.pick()
 	if handle == "" {

@@ -9,8 +9,8 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/sqsd"
 )
 
-// full creates a queue that is at its in-flight limit and has two more messages waiting.
-func full(t *testing.T, name string, attributes fields) (h *harness, handle string) {
+// newQueueAtLimit creates a queue that is at its in-flight limit and has two more messages waiting.
+func newQueueAtLimit(t *testing.T, name string, attributes fields) (h *harness, handle string) {
 	t.Helper()
 	const limit = 12
 	h = &harness{t, sqsd.NewWithInFlightLimit("us-east-1", "000000000000", limit)}
@@ -32,10 +32,10 @@ func full(t *testing.T, name string, attributes fields) (h *harness, handle stri
 
 // At the in-flight limit, a short poll fails, whereas a long poll just returns no messages. See
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-queues.html
-func TestInFlightLimitOfAStandardQueue(t *testing.T) {
+func TestStandardQueueAtInFlightLimitFailsOnlyShortPolls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		h, handle := full(t, "q", nil)
+		h, handle := newQueueAtLimit(t, "q", nil)
 		h.wantCode("ReceiveMessage", fields{"QueueUrl": url + "q"}, "com.amazonaws.sqs#OverLimit")
 		start := time.Now()
 		got := h.handles(fields{"QueueUrl": url + "q", "WaitTimeSeconds": 20})
@@ -50,10 +50,10 @@ func TestInFlightLimitOfAStandardQueue(t *testing.T) {
 }
 
 // A long poll that is blocked by the in-flight limit receives a message as soon as a delete frees up capacity.
-func TestLongPollAtTheLimitWakes(t *testing.T) {
+func TestDeleteWakesLongPollAtInFlightLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		h, handle := full(t, "q", nil)
+		h, handle := newQueueAtLimit(t, "q", nil)
 		time.AfterFunc(3*time.Second, func() {
 			h.call("DeleteMessage", fields{"QueueUrl": url + "q", "ReceiptHandle": handle})
 		})
@@ -66,9 +66,9 @@ func TestLongPollAtTheLimitWakes(t *testing.T) {
 }
 
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/quotas-fifo.html
-func TestInFlightLimitOfAFIFOQueueIsNoError(t *testing.T) {
+func TestFIFOQueueAtInFlightLimitReturnsEmptyResponse(t *testing.T) {
 	t.Parallel()
-	h, handle := full(t, "q.fifo", fields{"FifoQueue": "true"})
+	h, handle := newQueueAtLimit(t, "q.fifo", fields{"FifoQueue": "true"})
 	if got := h.handles(fields{"QueueUrl": url + "q.fifo"}); len(got) != 0 {
 		t.Errorf("got %d messages beyond the limit", len(got))
 	}

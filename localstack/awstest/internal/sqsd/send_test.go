@@ -7,7 +7,7 @@ import (
 
 // A Number attribute must be a decimal within the SQS limits. The server rejects other formats that a math library
 // would accept, as well as huge exponents that would be expensive to parse.
-func TestNumbersAsAttributes(t *testing.T) {
+func TestNumberAttributesAreValidated(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	h.call("CreateQueue", fields{"QueueName": "q"})
@@ -33,7 +33,7 @@ func TestNumbersAsAttributes(t *testing.T) {
 }
 
 // The server must reject values that no SDK would send, rather than crash on them.
-func TestSystemAttributesWithoutValue(t *testing.T) {
+func TestInvalidSystemAttributesAreRejected(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	h.call("CreateQueue", fields{"QueueName": "q"})
@@ -54,7 +54,7 @@ func TestSystemAttributesWithoutValue(t *testing.T) {
 }
 
 // An oversized entry counts toward the total batch size, so the whole batch is rejected.
-func TestOversizeEntryIsAnOversizeBatch(t *testing.T) {
+func TestOversizedEntryFailsWholeBatch(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	h.call("CreateQueue", fields{"QueueName": "q"})
@@ -67,7 +67,7 @@ func TestOversizeEntryIsAnOversizeBatch(t *testing.T) {
 }
 
 // A queue URL with a different account ID does not resolve to this account's queue of the same name.
-func TestQueueURLNamesTheAccount(t *testing.T) {
+func TestQueueURLMustMatchAccount(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t)
 	h.call("CreateQueue", fields{"QueueName": "q"})

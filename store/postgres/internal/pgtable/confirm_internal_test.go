@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 )
 
-func TestCallersShareOnlyALaterSuccessOnTheirServer(t *testing.T) {
+func TestWaitersShareNextSuccessfulConfirmationPerServer(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		servers []string // the server used by each caller that arrives during the first round

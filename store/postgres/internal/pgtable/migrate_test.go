@@ -92,7 +92,7 @@ func awaitBlockedBy(t *testing.T, pool *pgxpool.Pool, tx pgx.Tx) int {
 	return 0
 }
 
-func TestReleasesShareATable(t *testing.T) {
+func TestOldAndNewReleasesCanShareTable(t *testing.T) {
 	t.Parallel()
 	pool := pooltest.Connect(t, pgtest.NewSchemaURL(t), func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
 	migrate(t, pool, release(1), "001.sql")
@@ -107,14 +107,16 @@ func TestReleasesShareATable(t *testing.T) {
 	wantCheck(t, pool, release(3), "")
 }
 
-func TestManyProcessesUpgradeAtOnce(t *testing.T) { upgradeAtOnce(t, pgtest.NewSchemaURL) }
-
-func TestManyProcessesUpgradeAtOnceBehindPgBouncer(t *testing.T) {
-	basetest.SkipIfShort(t)
-	upgradeAtOnce(t, pgtest.PgBouncerURL)
+func TestConcurrentUpgradesApplyMigrationsOnce(t *testing.T) {
+	testConcurrentUpgrade(t, pgtest.NewSchemaURL)
 }
 
-func upgradeAtOnce(t *testing.T, newURL func(testing.TB) string) {
+func TestConcurrentUpgradesApplyMigrationsOnceBehindPgBouncer(t *testing.T) {
+	basetest.SkipIfShort(t)
+	testConcurrentUpgrade(t, pgtest.PgBouncerURL)
+}
+
+func testConcurrentUpgrade(t *testing.T, newURL func(testing.TB) string) {
 	t.Parallel()
 	pool := pooltest.Connect(t, newURL(t))
 	migrate(t, pool, release(1), "001.sql")
@@ -154,7 +156,7 @@ func TestWorkersWriteWhileAMigrationWaitsForALongTransaction(t *testing.T) {
 	}
 }
 
-func TestInterruptedIndexIsBuiltAgain(t *testing.T) {
+func TestMigrateRebuildsIndexAfterInterruptedBuild(t *testing.T) {
 	t.Parallel()
 	pool := pooltest.Pool(t)
 	migrate(t, pool, release(2), "001.sql", "002.sql")
@@ -175,7 +177,7 @@ func TestInterruptedIndexIsBuiltAgain(t *testing.T) {
 	migrate(t, pool, release(3), "notes_urgent")
 }
 
-func TestChangesByHandAreNamedAndLeftAlone(t *testing.T) {
+func TestManualSchemaChangesAreReportedButNotReverted(t *testing.T) {
 	t.Parallel()
 	const dropKey = `ALTER TABLE notes DROP CONSTRAINT notes_pkey, `
 	for change, advice := range map[string]string{
@@ -205,7 +207,7 @@ func TestChangesByHandAreNamedAndLeftAlone(t *testing.T) {
 	}
 }
 
-func TestOnlyAChangeNeedsTheOwner(t *testing.T) {
+func TestMigrateRequiresOwnershipOnlyToChangeSchema(t *testing.T) {
 	t.Parallel()
 	address := pgtest.NewSchemaURL(t)
 	migrate(t, pooltest.Connect(t, address), release(1), "001.sql")
@@ -219,7 +221,7 @@ func TestOnlyAChangeNeedsTheOwner(t *testing.T) {
 
 // The error must suggest checking the search_path before creating a table. If the table exists in another schema, a new
 // one would be empty, so duplicates of finished operations would run again.
-func TestAdviceForAMissingTableBeginsWithTheSearchPath(t *testing.T) {
+func TestMissingTableErrorMentionsSearchPathFirst(t *testing.T) {
 	t.Parallel()
 	err := (&pgtable.Table{Pool: pooltest.Pool(t), Name: "notes"}).Check(t.Context(), release(1))
 	before, _, _ := strings.Cut(fmt.Sprint(err), "claimonce table create")

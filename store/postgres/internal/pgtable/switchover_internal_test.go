@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestReadsOfAReadOnlyServerReconnectOnceAMinute(t *testing.T) {
+func TestReadsFromReadOnlyServerReconnectOncePerMinute(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var search failoverDetector
@@ -23,7 +23,7 @@ func TestReadsOfAReadOnlyServerReconnectOnceAMinute(t *testing.T) {
 	})
 }
 
-func TestConcurrentReadsOfAnOldPrimaryShareAReset(t *testing.T) {
+func TestConcurrentReadsFromOldPrimaryResetPoolOnce(t *testing.T) {
 	t.Parallel()
 	var search failoverDetector
 	began, resets := search.resetCount(), 0

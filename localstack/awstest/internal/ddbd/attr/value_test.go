@@ -7,7 +7,7 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/ddbd/attr"
 )
 
-func TestSizes(t *testing.T) {
+func TestItemBilledBytes(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]int{
 		`{"a":{"S":"hello"}}`:                         1 + 5,

@@ -99,7 +99,7 @@ func TestAbsentItemHasNoAttributes(t *testing.T) {
 	}
 }
 
-func TestConditionFaults(t *testing.T) {
+func TestInvalidConditionsAreRejected(t *testing.T) {
 	t.Parallel()
 	tests := map[string]string{
 		"":               "The expression can not be empty;",

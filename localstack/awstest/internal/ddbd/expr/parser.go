@@ -34,19 +34,19 @@ const (
 	priorityIdenticalOperands
 	priorityWrongOperandType
 	priorityLimitExceeded
-	numRanks
+	numPriorities
 )
 
 // parser is a recursive-descent parser for DynamoDB expressions. It stops at the first syntax error: syntaxError skips
 // to the end of the input, which makes every parse method return.
 type parser struct {
-	params       *Placeholders
-	text         string
-	tokens       []token
-	pos          int
-	operators    int
-	err          error
-	errorsByRank [numRanks]string
+	params           *Placeholders
+	text             string
+	tokens           []token
+	pos              int
+	operators        int
+	err              error
+	errorsByPriority [numPriorities]string
 }
 
 // newParser returns a parser for text, or an error if text is blank or too long.
@@ -72,7 +72,7 @@ func (p *parser) finish() error {
 	if p.operators > maxOperators {
 		return errorf("The expression contains too many operators and functions; number: %d", p.operators)
 	}
-	for _, message := range p.errorsByRank {
+	for _, message := range p.errorsByPriority {
 		if message != "" {
 			return &ValidationError{Message: message}
 		}
@@ -89,8 +89,8 @@ func invalidParameterError(parameter string, err error) error {
 }
 
 func (p *parser) recordError(r errorPriority, err error) {
-	if err != nil && p.errorsByRank[r] == "" {
-		p.errorsByRank[r] = err.Error()
+	if err != nil && p.errorsByPriority[r] == "" {
+		p.errorsByPriority[r] = err.Error()
 	}
 }
 

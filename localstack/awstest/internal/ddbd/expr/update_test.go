@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest/internal/ddbd/expr"
 )
 
-func TestUpdateFaults(t *testing.T) {
+func TestInvalidUpdatesAreRejected(t *testing.T) {
 	t.Parallel()
 	tests := map[string]string{
 		"":                           "The expression can not be empty;",
@@ -64,7 +64,7 @@ func TestUpdateFaults(t *testing.T) {
 }
 
 // A stored item may be read while an update to it is being computed, so Apply must not modify its input.
-func TestApplyLeavesTheItemAlone(t *testing.T) {
+func TestApplyDoesNotModifyInput(t *testing.T) {
 	t.Parallel()
 	before := item(t, `{'l':{'L':[{'S':'a'},{'M':{'k':{'N':'1'}}}]},'ss':{'SS':['x','z']},'n':{'N':'1'}}`)
 	kept := before.Clone()

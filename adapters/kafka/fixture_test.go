@@ -25,13 +25,13 @@ import (
 
 const keyHeader = queue.DefaultKeyAttribute
 
-// A team runs several workers of one service against a shared broker and store.
-type team struct {
+// A fixture runs several workers of one service against a shared broker and store.
+type fixture struct {
 	*broker
 
 	t      *testing.T
 	store  store.Store
-	kafka  setup
+	kafka  sourceConfig
 	cfg    consumer.Config
 	handle func(ctx context.Context, op *dedupe.Operation, m *queue.Message) error
 
@@ -41,7 +41,7 @@ type team struct {
 	members []*member
 }
 
-func newTeam(t *testing.T, partitions int32, opts ...kfake.Opt) *team {
+func newFixture(t *testing.T, partitions int32, opts ...kfake.Opt) *fixture {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
 	b, err := newBroker(ctx,
@@ -55,13 +55,13 @@ func newTeam(t *testing.T, partitions int32, opts ...kfake.Opt) *team {
 	})
 	cfg := b.config()
 	cfg.Topic = "jobs"
-	return teamOn(t, b, cfg)
+	return newFixtureOn(t, b, cfg)
 }
 
-// teamOn returns a fixture whose workers use b. If b is a real broker, b.Cluster is nil.
-func teamOn(t *testing.T, b *broker, cfg setup) *team {
+// newFixtureOn returns a fixture whose workers use b. If b is a real broker, b.Cluster is nil.
+func newFixtureOn(t *testing.T, b *broker, cfg sourceConfig) *fixture {
 	t.Helper()
-	x := &team{broker: b, t: t, store: newRegister(), kafka: cfg, effects: map[string]int{}}
+	x := &fixture{broker: b, t: t, store: newMapStore(), kafka: cfg, effects: map[string]int{}}
 	x.cfg.Recovery = dedupe.AtLeastOnce()
 	x.handle = func(context.Context, *dedupe.Operation, *queue.Message) error { return nil }
 	t.Cleanup(func() {
@@ -77,7 +77,7 @@ type member struct {
 	t      *testing.T
 	worker *consumer.Consumer
 	source *kafka.Source
-	cable  *cable
+	cable  *breakableDialer
 	dead   atomic.Bool
 	cancel context.CancelFunc
 	over   chan struct{}
@@ -85,14 +85,14 @@ type member struct {
 
 var errDead = errors.New("the process is dead")
 
-// mortal wraps the shared store so that a member's writes fail after the member is killed.
-type mortal struct {
+// killableStore wraps the shared store so that a member's writes fail after the member is killed.
+type killableStore struct {
 	store.Store
 
 	m *member
 }
 
-func (m mortal) CompareAndSwap(
+func (m killableStore) CompareAndSwap(
 	ctx context.Context, key dedupe.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
 	if m.m.dead.Load() {
@@ -101,9 +101,9 @@ func (m mortal) CompareAndSwap(
 	return m.Store.CompareAndSwap(ctx, key, expect, next)
 }
 
-func (x *team) start() *member {
+func (x *fixture) start() *member {
 	x.t.Helper()
-	m := &member{t: x.t, cable: &cable{dial: x.dial}, over: make(chan struct{})}
+	m := &member{t: x.t, cable: &breakableDialer{dial: x.dial}, over: make(chan struct{})}
 	cfg := x.kafka
 	cfg.Options = append(append([]kgo.Opt{}, cfg.Options...), kgo.Dialer(m.cable.DialContext))
 	var err error
@@ -117,7 +117,7 @@ func (x *team) start() *member {
 		defer x.mu.Unlock()
 		x.events = append(x.events, e)
 	}
-	m.worker, err = workertest.NewConsumer("job", m.source, mortal{x.store, m},
+	m.worker, err = workertest.NewConsumer("job", m.source, killableStore{x.store, m},
 		consumer.Raw(func(ctx context.Context, op *dedupe.Operation, msg *queue.Message) (dedupe.Result, error) {
 			if m.dead.Load() {
 				return dedupe.Result{}, errDead
@@ -174,7 +174,7 @@ func job(key, id string, partition int32) *kgo.Record {
 	return r
 }
 
-func (x *team) produce(records ...*kgo.Record) {
+func (x *fixture) produce(records ...*kgo.Record) {
 	x.t.Helper()
 	client, err := kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(x.brokers...), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.UnknownTopicRetries(-1),
@@ -191,8 +191,8 @@ func (x *team) produce(records ...*kgo.Record) {
 	}
 }
 
-// jobs produces n records to the partition, each with a distinct key.
-func (x *team) jobs(partition int32, n int) {
+// produceJobs produces n records to the partition, each with a distinct key.
+func (x *fixture) produceJobs(partition int32, n int) {
 	all := make([]*kgo.Record, n)
 	for i := range all {
 		id := fmt.Sprintf("p%d-%d", partition, i)
@@ -202,7 +202,7 @@ func (x *team) jobs(partition int32, n int) {
 }
 
 // await polls until so() returns true, and fails the test if it times out.
-func (x *team) await(what string, within time.Duration, so func() bool) {
+func (x *fixture) await(what string, within time.Duration, so func() bool) {
 	x.t.Helper()
 	step := 10 * time.Millisecond
 	// Poll less and less often: with a fake clock, sleeping is free but checking the condition is not.
@@ -216,13 +216,13 @@ func (x *team) await(what string, within time.Duration, so func() bool) {
 }
 
 // ran returns how many times each operation took effect, by idempotency key.
-func (x *team) ran() map[string]int {
+func (x *fixture) ran() map[string]int {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return maps.Clone(x.effects)
 }
 
-func (x *team) committed() map[int32]int64 {
+func (x *fixture) committed() map[int32]int64 {
 	out := map[int32]int64{}
 	if x.Cluster == nil {
 		return x.fetchCommitted()
@@ -236,10 +236,10 @@ func (x *team) committed() map[int32]int64 {
 }
 
 // fetchCommitted reads the group's committed offsets through the Kafka protocol, so it works with a real broker.
-func (x *team) fetchCommitted() map[int32]int64 {
+func (x *fixture) fetchCommitted() map[int32]int64 {
 	x.t.Helper()
 	out := map[int32]int64{}
-	x.ask(func(admin *kadm.Client) {
+	x.withAdmin(func(admin *kadm.Client) {
 		all, err := admin.FetchOffsets(x.t.Context(), x.kafka.Group)
 		if err != nil {
 			x.t.Fatal(err)
@@ -251,7 +251,7 @@ func (x *team) fetchCommitted() map[int32]int64 {
 	return out
 }
 
-func (x *team) ask(f func(*kadm.Client)) {
+func (x *fixture) withAdmin(f func(*kadm.Client)) {
 	x.t.Helper()
 	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(x.brokers...)}, x.options...)...)
 	if err != nil {
@@ -261,8 +261,8 @@ func (x *team) ask(f func(*kadm.Client)) {
 	f(kadm.NewClient(client))
 }
 
-// once fails the test unless exactly n operations took effect, once each.
-func (x *team) once(n int) {
+// wantRanOnce fails the test unless exactly n operations took effect, once each.
+func (x *fixture) wantRanOnce(n int) {
 	x.t.Helper()
 	ran := x.ran()
 	for id, times := range ran {
@@ -279,7 +279,7 @@ func (x *team) once(n int) {
 // accepts such commits, so watchOwners checks them against the assignment plan that the group leader sends for each
 // generation. A commit for an unassigned partition is allowed, because its previous owner is still handing it over. The
 // returned function reports the number of partition commits seen so far.
-func (x *team) watchOwners() (seen func() int) {
+func (x *fixture) watchOwners() (seen func() int) {
 	var mu sync.Mutex
 	// With kfake, two members sometimes both act as leader and send different plans. The broker may use either one, so
 	// keep every plan for each generation.
@@ -354,7 +354,7 @@ func header(r *kgo.Record, name string) string {
 	return ""
 }
 
-func (x *team) dead() []*kgo.Record {
+func (x *fixture) dead() []*kgo.Record {
 	x.t.Helper()
 	all, err := x.read(x.t.Context(), x.kafka.DeadLetter)
 	if err != nil {
