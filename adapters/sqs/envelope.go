@@ -146,7 +146,7 @@ func detectEnvelope(body string) (field, hint string) {
 	return detectEventEnvelope(body)
 }
 
-// detectEventEnvelope is like describeClosedEnvelope, but detects only EventBridge and S3 events.
+// detectEventEnvelope is like detectEnvelope, but detects only EventBridge and S3 events.
 func detectEventEnvelope(body string) (field, hint string) {
 	switch {
 	case isEventBridgeEvent(body):

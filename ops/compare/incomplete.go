@@ -83,7 +83,7 @@ func (s diskSpilledRecord) toPartialHistoryRecord() *partialHistoryRecord {
 // key of a later record.
 func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) error {
 	names := slices.Sorted(maps.Keys(c.stepNames))
-	moved := map[int]bool{} // indexes of the records moved from c.spooledRecords to c.incomplete
+	moved := map[int]bool{} // indexes of the records moved from c.spilledRecords to c.incomplete
 	for _, keys := range keySearchRanges() {
 		if c.index.unmatchedKeyLines == 0 {
 			break

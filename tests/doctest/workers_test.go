@@ -137,7 +137,7 @@ func TestPausedWorkerStartsNothingUntilResumed(t *testing.T) {
 }
 
 // These settings are only compiled here. Their effect is measured in tests/flow by
-// TestQuickTakeoverAndItsPrice.
+// TestShorterLeaseSpeedsUpTakeoverAtHigherCost.
 func _(cfg *consumer.Config, url string) {
 	cfg.Dedupe.Lease = 24 * time.Second
 	cfg.Source = sqs.Queue(url, sqs.Config{VisibilityTimeout: 30 * time.Second})

@@ -240,7 +240,7 @@ func (r SearchResult) AllViolations() (p Invariant) {
 // shouldExplore marks next as visited and reports whether its successors need exploring. Its workers must be sorted.
 //
 // A state can be pruned if the search has already seen the same state with one more fault or delivery to spare, because
-// that state can reach everything that this one can. TestSkippedStatesHideNothing checks this.
+// that state can reach everything that this one can. TestPruningMissesNoStates checks this.
 func (s *visitedStateSet) shouldExplore(next *worldState) bool {
 	rest := next.hashWithoutFaultCounts()
 	if !s.add(next.faultsUsed.hash(rest)) {

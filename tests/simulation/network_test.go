@@ -64,7 +64,7 @@ const (
 )
 
 // maxLateArrival returns how long a request can stay in flight after its caller gives up. For provider calls, the limit keeps
-// the total of this delay and onItsWay below providerTimeout.
+// the total of this delay and providerDelay below providerTimeout.
 func maxLateArrival(call string) time.Duration {
 	if strings.Contains(call, "/") {
 		return providerTimeout - providerDelay - clientTimeout

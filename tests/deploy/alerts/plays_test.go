@@ -75,7 +75,7 @@ var incidents = map[string]scenario{
 	"One message holds back its partition's offset": {begin: func(w *harness) { w.send(1, "acme", fails) }},
 	"Half of SQS's limit of messages is in flight": {
 		// Inject the metric, because a worker would take hours to put this many messages in flight.
-		// TestMessagesOfAnOutageStayInFlight shows how they accumulate.
+		// TestMessagesStayInFlightDuringOutage shows how they accumulate.
 		each: func(w *harness) {
 			w.cloudWatch.Add("ApproximateNumberOfMessagesNotVisible", time.Now().Add(time.Minute), 60_001)
 		},

@@ -37,7 +37,7 @@ func everyConsumer(w runbooks.Scenario) (all []runbooks.Scenario) {
 }
 
 // requireInvariantsHold fails the test on any counterexample other than the known limitation covered by
-// TestLostRetryThatWasDeclinedLateEndsDoneButUnpaid.
+// TestRestoreAfterLateDeclineCanLeaveRecordCompletedButUnpaid.
 func requireInvariantsHold(t *testing.T, w runbooks.Scenario) (states int) {
 	t.Helper()
 	found := search(t, w, runbooks.UnmodifiedClient)
