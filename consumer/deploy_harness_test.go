@@ -227,8 +227,8 @@ func refundCall(request bankRequest) consumer.Handler {
 	})
 }
 
-// stepsHandler returns a handler that runs the given steps in order. Each step performs the effect of the same name, unless
-// it is written as name=effect: "pay=refund" is a step named pay that issues a refund.
+// stepsHandler returns a handler that runs the given steps in order. Each step performs the effect of the same name,
+// unless it is written as name=effect: "pay=refund" is a step named pay that issues a refund.
 func stepsHandler(request bankRequest, steps ...string) consumer.Handler {
 	return consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ payment) (id string, err error) {
 		for _, step := range steps {

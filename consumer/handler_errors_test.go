@@ -62,8 +62,8 @@ const brokenText = "rpc error: code = Unavailable desc = EOF"
 
 var errOtherOperation = &engine.Error{Op: "do", Err: errors.New(brokenText)}
 
-// wantStatusAndCalls processes a message whose first provider call fails, then checks the final status and the number of
-// calls. It tests the call both as a job and as a step.
+// wantStatusAndCalls processes a message whose first provider call fails, then checks the final status and the number
+// of calls. It tests the call both as a job and as a step.
 func wantStatusAndCalls(t *testing.T, fail func(context.Context) error, want consumertest.Status, wantCalls int) {
 	t.Helper()
 	calls := 0
@@ -181,15 +181,15 @@ func TestWrappedDeclineStaysPermanentDespiteAmbiguousStatusText(t *testing.T) {
 	}
 }
 
-// canceledRequest simulates a request that is canceled after it reaches the provider. Like net/http, it returns an error
-// that wraps the context's cause.
+// canceledRequest simulates a request that is canceled after it reaches the provider. Like net/http, it returns an
+// error that wraps the context's cause.
 func canceledRequest(ctx context.Context) error {
 	<-ctx.Done()
 	return &url.Error{Op: "Post", URL: "https://bank.example", Err: context.Cause(ctx)}
 }
 
-// forEachCancellation runs test once for each way that a worker can cancel a handler's context. The test calls work to run a
-// worker and trigger the cancellation.
+// forEachCancellation runs test once for each way that a worker can cancel a handler's context. The test calls work to
+// run a worker and trigger the cancellation.
 func forEachCancellation(t *testing.T, test func(t *testing.T, h *harness, work func())) {
 	t.Helper()
 	for name, work := range map[string]func(*harness){

@@ -107,8 +107,8 @@ func TestProbesNeedAConsumer(t *testing.T) {
 // A hangingWork is the function that the handler runs for the message with key "k".
 type hangingWork func(context.Context, *dedupe.Operation) error
 
-// hangingCallbacks returns a setup function for each kind of application callback. Each one makes its callback ignore the
-// context and block until release is closed.
+// hangingCallbacks returns a setup function for each kind of application callback. Each one makes its callback ignore
+// the context and block until release is closed.
 func hangingCallbacks(release <-chan struct{}) map[string]func(*harness) hangingWork {
 	return map[string]func(*harness) hangingWork{
 		"handler": func(h *harness) hangingWork {

@@ -229,8 +229,8 @@ func (w *harness) resolve(rec store.Record) {
 
 func (w *harness) record() store.Record { return w.faultyStore.Get(key) }
 
-// wantFinal checks the effects at the provider and the state of the record. The pseudo-state "listed" matches any record
-// that needs attention.
+// wantFinal checks the effects at the provider and the state of the record. The pseudo-state "listed" matches any
+// record that needs attention.
 func (w *harness) wantFinal(effects, end string) {
 	w.t.Helper()
 	w.want("effects", &w.effects, effects)

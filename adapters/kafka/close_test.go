@@ -19,7 +19,8 @@ import (
 // minCloseTime is the minimum time that a worker allows for closing its source.
 const minCloseTime = 5 * time.Second
 
-// sourceWithUnackedRecords returns a source that has received one record from each of two partitions, and a function that acks both.
+// sourceWithUnackedRecords returns a source that has received one record from each of two partitions, and a function
+// that acks both.
 func (x *fixture) sourceWithUnackedRecords() (s *kafka.Source, ack func()) {
 	x.t.Helper()
 	x.produceJobs(0, 1)

@@ -262,8 +262,8 @@ func TestRecordsReplayedAfterWindowAreDeadLettered(t *testing.T) {
 	})
 }
 
-// wantNoDeadLetterRedelivered closes s, lets a new source finish the partition, and checks that none of the records in dead
-// is redelivered.
+// wantNoDeadLetterRedelivered closes s, lets a new source finish the partition, and checks that none of the records in
+// dead is redelivered.
 func (x *fixture) wantNoDeadLetterRedelivered(t *testing.T, s *kafka.Source, dead map[int]bool) {
 	t.Helper()
 	closeAfterLongDrain(t, s)

@@ -72,7 +72,8 @@ func (b *broker) config() sourceConfig {
 	return sourceConfig{Topic: "work", Config: cfg}
 }
 
-// A breakableDialer is a dialer that can simulate a network failure. Cut closes its connections and makes later dials fail.
+// A breakableDialer is a dialer that can simulate a network failure. Cut closes its connections and makes later dials
+// fail.
 type breakableDialer struct {
 	dial func(ctx context.Context, network, host string) (net.Conn, error)
 

@@ -67,8 +67,9 @@ func protocols() map[string][]kgo.Opt {
 	}
 }
 
-// newConfig creates new topics and returns a configuration that reads them with a new group. It also shortens the session
-// timeout on the broker, because the newer group protocol treats that as a group setting rather than a client option.
+// newConfig creates new topics and returns a configuration that reads them with a new group. It also shortens the
+// session timeout on the broker, because the newer group protocol treats that as a group setting rather than a client
+// option.
 func (s *server) newConfig(t *testing.T, partitions int32, options []kgo.Opt) sourceConfig {
 	t.Helper()
 	id := rand.Text()

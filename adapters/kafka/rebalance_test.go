@@ -174,8 +174,8 @@ func runChaos(t *testing.T, seed uint64, options []kgo.Opt) {
 	}
 }
 
-// evictCrashedMembers removes crashed members from the group. Kafka does so when their sessions expire, but kfake never removes a
-// member that crashed between joining the group and requesting its assignment.
+// evictCrashedMembers removes crashed members from the group. Kafka does so when their sessions expire, but kfake never
+// removes a member that crashed between joining the group and requesting its assignment.
 func (x *fixture) evictCrashedMembers() {
 	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(x.brokers...)}, x.options...)...)
 	if err != nil {

@@ -63,8 +63,8 @@ func (corruptCompressor) Compress(*bytes.Buffer, []byte, ...kgo.CompressFlag) ([
 	return []byte("this is no gzip"), kgo.CodecGzip
 }
 
-// wantUnreadableSkipped sends two unreadable batches of three records, one between valid jobs and one at the end. It checks
-// that the worker dead-letters a stub for each batch and moves past it.
+// wantUnreadableSkipped sends two unreadable batches of three records, one between valid jobs and one at the end. It
+// checks that the worker dead-letters a stub for each batch and moves past it.
 func (x *fixture) wantUnreadableSkipped(size int, opts ...kgo.Opt) {
 	x.t.Helper()
 	x.produce(job("a", "before", 0))

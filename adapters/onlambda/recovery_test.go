@@ -157,8 +157,8 @@ func TestEarlyDuplicateDoesNotTriggerLookup(t *testing.T) {
 	})
 }
 
-// payAndCrash simulates a function that pays the given refunds and crashes before recording the outcomes. The messages are
-// never redelivered.
+// payAndCrash simulates a function that pays the given refunds and crashes before recording the outcomes. The messages
+// are never redelivered.
 func (h *harness) payAndCrash(records store.Store, ids ...string) {
 	cfg := h.config()
 	cfg.Store = deadStore(func() store.Store { return records })

@@ -16,8 +16,8 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// A deleteInterceptor is an HTTP client that intercepts DeleteMessageBatch calls and returns canned responses. It simulates other
-// SQS implementations, or a misbehaving AWS.
+// A deleteInterceptor is an HTTP client that intercepts DeleteMessageBatch calls and returns canned responses. It
+// simulates other SQS implementations, or a misbehaving AWS.
 type deleteInterceptor struct {
 	base    sqs.HTTPClient
 	status  int

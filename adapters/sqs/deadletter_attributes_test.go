@@ -37,8 +37,8 @@ func dump(attrs values) string {
 	return strings.Join(sorted(all), "\n")
 }
 
-// tenAttrs returns ten attributes. The one named by least is meant to be chosen for packing, as the smallest attribute that
-// does not identify the operation.
+// tenAttrs returns ten attributes. The one named by least is meant to be chosen for packing, as the smallest attribute
+// that does not identify the operation.
 func tenAttrs(least string, v types.MessageAttributeValue) values {
 	all := values{least: v, "Idempotency-Key": value("String", "k"), "Tenant": value("String", "t")}
 	for i := len(all); i < 10; i++ {

@@ -70,7 +70,8 @@ func Restore(received map[string]types.MessageAttributeValue) (map[string]types.
 	return p.values, nil
 }
 
-// WithBatchWindow sets how long deletes wait for a batch to fill; 0 means the default. Call it before the first receive.
+// WithBatchWindow sets how long deletes wait for a batch to fill; 0 means the default. Call it before the first
+// receive.
 func (s *Source) WithBatchWindow(d time.Duration) *Source {
 	s.deletes = newCallBatcher(cmp.Or(d, batchWindow), s.deleteBatch)
 	return s

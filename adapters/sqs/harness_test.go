@@ -302,7 +302,8 @@ func deleteInput(queue string, handle *string) *sqs.DeleteMessageInput {
 	return &sqs.DeleteMessageInput{QueueUrl: &queue, ReceiptHandle: handle}
 }
 
-// sendBatchInput builds a request that sends all the bodies in one batch, so that a waiting long poll receives them together.
+// sendBatchInput builds a request that sends all the bodies in one batch, so that a waiting long poll receives them
+// together.
 func sendBatchInput(queue, group string, bodies []string) *sqs.SendMessageBatchInput {
 	in := &sqs.SendMessageBatchInput{QueueUrl: &queue}
 	for i, b := range bodies {

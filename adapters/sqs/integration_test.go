@@ -175,7 +175,8 @@ var shortPolls = adapter.Config{WaitTime: 2 * time.Second}
 func TestServerContract(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
-	harness := contractHarness(t, func() *sqs.Client { return serverClient(t) }, shortPolls, false, contractVisibility(t))
+	harness := contractHarness(t, func() *sqs.Client { return serverClient(t) },
+		shortPolls, false, contractVisibility(t))
 	harness.KnownFailures = knownFailures(t, false)
 	adaptertest.Run(t, harness)
 }
@@ -183,13 +184,14 @@ func TestServerContract(t *testing.T) {
 func TestServerContractFIFO(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
-	harness := contractHarness(t, func() *sqs.Client { return serverClient(t) }, shortPolls, true, contractVisibility(t))
+	harness := contractHarness(t, func() *sqs.Client { return serverClient(t) },
+		shortPolls, true, contractVisibility(t))
 	harness.KnownFailures = knownFailures(t, true)
 	adaptertest.Run(t, harness)
 }
 
-// contractVisibility returns the visibility timeout for the contract tests. It is doubled on moto, where calls can be blocked by
-// long polls, so an extension may arrive late.
+// contractVisibility returns the visibility timeout for the contract tests. It is doubled on moto, where calls can be
+// blocked by long polls, so an extension may arrive late.
 func contractVisibility(t *testing.T) time.Duration {
 	t.Helper()
 	if serverName(t) == "moto" {
@@ -229,8 +231,8 @@ func drain(t *testing.T, client *sqs.Client, queue string) []queue.Message {
 	return all
 }
 
-// knownDeviations lists the SQS rules that each third-party server is known to violate. To keep the list accurate, the test
-// fails if a server violates an unlisted rule or follows a listed one.
+// knownDeviations lists the SQS rules that each third-party server is known to violate. To keep the list accurate, the
+// test fails if a server violates an unlisted rule or follows a listed one.
 func knownDeviations() map[string][]string {
 	return map[string][]string{
 		"localstack": {

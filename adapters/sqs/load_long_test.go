@@ -129,8 +129,8 @@ func fill(t *testing.T, client *sqs.Client, messages int) (queue string) {
 	return *made.QueueUrl
 }
 
-// consumeAll imitates a consumer by receiving in one goroutine and acking in many. It stops when all messages have arrived or
-// a receive times out, and returns the number of deliveries of each body.
+// consumeAll imitates a consumer by receiving in one goroutine and acking in many. It stops when all messages have
+// arrived or a receive times out, and returns the number of deliveries of each body.
 func consumeAll(t *testing.T, s *adapter.Source, messages int) map[string]int {
 	t.Helper()
 	seen := map[string]int{}

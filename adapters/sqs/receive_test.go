@@ -261,7 +261,8 @@ func (h *harness) hidden() (n int) {
 	return n
 }
 
-// openWithPrefetch returns a source that has delivered 20 messages from a backlog and prefetched ten more for the next Receive.
+// openWithPrefetch returns a source that has delivered 20 messages from a backlog and prefetched ten more for the next
+// Receive.
 func (h *harness) openWithPrefetch(cfg adapter.Config) *adapter.Source {
 	h.t.Helper()
 	h.sendMany(100)
@@ -378,7 +379,8 @@ func TestPrefetchedFIFOMessageReportsOriginalPollTime(t *testing.T) {
 	})
 }
 
-// truncatingClient is an HTTP client that simulates a broken connection by truncating the next response to a given action.
+// truncatingClient is an HTTP client that simulates a broken connection by truncating the next response to a given
+// action.
 type truncatingClient struct {
 	base   aws.HTTPClient
 	action atomic.Pointer[string]

@@ -126,8 +126,8 @@ func TestBulkDecisionShowsProgressAndResumesAfterInterrupt(t *testing.T) {
 	})
 }
 
-// A confirmAfter is a fake stdin that calls the function and then answers "yes". It simulates a change that happens while
-// the operator is at the confirmation prompt.
+// A confirmAfter is a fake stdin that calls the function and then answers "yes". It simulates a change that happens
+// while the operator is at the confirmation prompt.
 type confirmAfter func()
 
 func (meanwhile confirmAfter) Read(p []byte) (int, error) {

@@ -110,8 +110,8 @@ func printedCommands(text string) (commands []string) {
 	return commands
 }
 
-// hardCodedStrings returns the console's HTML templates and the string literals in the library and the CLI, keyed by file
-// name.
+// hardCodedStrings returns the console's HTML templates and the string literals in the library and the CLI, keyed by
+// file name.
 func hardCodedStrings(t *testing.T) map[string]string {
 	t.Helper()
 	texts := map[string]string{}

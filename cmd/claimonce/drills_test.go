@@ -230,8 +230,8 @@ func redriveAfterFix(d *drill) {
 	d.wantResolved(store.StateCompleted, 1)
 }
 
-// decideInBulk writes the refund's key to the file named in the runbook, runs the bulk command that reads that file, and
-// then redrives the message.
+// decideInBulk writes the refund's key to the file named in the runbook, runs the bulk command that reads that file,
+// and then redrives the message.
 func (d *drill) decideInBulk(file string, response error) {
 	d.process(response)
 	d.argValues[exampleTime] = listTime()
@@ -345,8 +345,8 @@ func theIndexIsMissing(d *drill) {
 	d.runMatching("list", 0)
 }
 
-// deployWithReceipts deploys a worker that sends a receipt for each refund to a queue that does not exist yet. The patience
-// argument sets UnknownTimeout, after which the refund message is dead-lettered.
+// deployWithReceipts deploys a worker that sends a receipt for each refund to a queue that does not exist yet. The
+// patience argument sets UnknownTimeout, after which the refund message is dead-lettered.
 func (d *drill) deployWithReceipts(patience time.Duration) (createQueue func()) {
 	client := awssqs.NewFromConfig(d.aws())
 	receipt := dedupe.OutboxMessage{To: strings.TrimSuffix(d.queue, "refunds") + "receipts", Body: []byte("1")}
@@ -411,7 +411,8 @@ func theMessagesAreSentByHand(d *drill) {
 	d.wantText("list --operation mail", "nothing found")
 	createQueue()
 	d.wantText("inspect "+keyOf(drillKey).StoreID(), "--drop-messages")
-	wantTexts(d.t, d.exec("resolve --reason sent --yes "+keyOf(drillKey).StoreID(), exitRejected), "add --drop-messages")
+	wantTexts(d.t, d.exec("resolve --reason sent --yes "+keyOf(drillKey).StoreID(), exitRejected),
+		"add --drop-messages")
 	d.previewAndApply("--drop-messages")
 	d.send(drillKey)
 	d.wantReceipts(0)

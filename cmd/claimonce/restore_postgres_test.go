@@ -31,7 +31,8 @@ const (
 	severalSteps = "### If the handler has several steps"
 )
 
-// A nonIdempotentBank is a fake bank that does not deduplicate: it books every request, even if it has seen the key before.
+// A nonIdempotentBank is a fake bank that does not deduplicate: it books every request, even if it has seen the key
+// before.
 type nonIdempotentBank struct {
 	mu         sync.Mutex
 	statements map[string]string // CSV statement rows, keyed by step

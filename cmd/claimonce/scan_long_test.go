@@ -61,8 +61,8 @@ func (h *harness) timeScan(line string, records int64) time.Duration {
 	return time.Since(began)
 }
 
-// nightlyCommand returns the command line for a nightly compare or export. The export writes every record, which is the most
-// expensive case.
+// nightlyCommand returns the command line for a nightly compare or export. The export writes every record, which is the
+// most expensive case.
 func (h *harness) nightlyCommand(command string, records int64) string {
 	if command != "compare" {
 		return "export --result " + filepath.Join(h.t.TempDir(), "all."+command)

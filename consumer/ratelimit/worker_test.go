@@ -136,8 +136,8 @@ func TestRateLimitedMessagesWaitInWorker(t *testing.T) {
 	})
 }
 
-// faultyLimiter is a faulty custom limiter. Reserve panics for the configured number of calls, and after that grants every
-// reservation regardless of the maximum wait.
+// faultyLimiter is a faulty custom limiter. Reserve panics for the configured number of calls, and after that grants
+// every reservation regardless of the maximum wait.
 type faultyLimiter struct {
 	calls atomic.Int32
 	fails int32

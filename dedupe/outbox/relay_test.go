@@ -22,8 +22,8 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A relayFixture combines a store, a relay and a fake broker. The broker takes one second per call and records when it accepts
-// each message body.
+// A relayFixture combines a store, a relay and a fake broker. The broker takes one second per call and records when it
+// accepts each message body.
 type relayFixture struct {
 	store.Store
 
@@ -158,8 +158,8 @@ func TestRelaySendsTheOldestFirst(t *testing.T) {
 	})
 }
 
-// A multiRelayFixture provides a store and a fake broker that several relays can share. The broker takes about 30 ms per message,
-// and the name of the destination determines whether and how a send fails.
+// A multiRelayFixture provides a store and a fake broker that several relays can share. The broker takes about 30 ms
+// per message, and the name of the destination determines whether and how a send fails.
 type multiRelayFixture struct {
 	records *memstore.Store
 	client  *dedupe.Client

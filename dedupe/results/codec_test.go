@@ -158,7 +158,8 @@ func TestSealedDataOpensOnlyWithMatchingRecordAndKey(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := c.Open(t.Context(), recordKey, sealed, []byte(recordKey.ID)); err != nil || string(got) != plain {
+		got, err := c.Open(t.Context(), recordKey, sealed, []byte(recordKey.ID))
+		if err != nil || string(got) != plain {
 			t.Errorf("got %q, %v, want %q", got, err, plain)
 		}
 		again, err := c.Seal(t.Context(), recordKey, []byte(plain), []byte(recordKey.ID))
@@ -171,7 +172,7 @@ func TestSealedDataOpensOnlyWithMatchingRecordAndKey(t *testing.T) {
 			t.Errorf("Open accepted ciphertext that was sealed for a different record")
 		}
 		codec := mustCodec(t, "a", map[string][]byte{"a": a, "b": b})
-		got, err := codec.Open(t.Context(), recordKey, sealed, []byte(recordKey.ID))
+		got, err = codec.Open(t.Context(), recordKey, sealed, []byte(recordKey.ID))
 		if err != nil || string(got) != plain {
 			t.Errorf("after rotation: got %q, %v, want %q", got, err, plain)
 		}

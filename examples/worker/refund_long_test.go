@@ -33,8 +33,8 @@ func TestRunConsumesQueueConfiguredByEnvironment(t *testing.T) {
 	}
 }
 
-// newIsolatedStack starts a new emulator and points the environment at it. It avoids the developer's own server, which may
-// already have a table named "claimonce".
+// newIsolatedStack starts a new emulator and points the environment at it. It avoids the developer's own server, which
+// may already have a table named "claimonce".
 func newIsolatedStack(t *testing.T) *localtest.Stack {
 	t.Helper()
 	for _, service := range []string{"", "_SQS", "_DYNAMODB"} {

@@ -173,8 +173,8 @@ func surrogate(body string, at []int) rune {
 	return rune(unit)
 }
 
-// oracleWithPointers is like oracle, but first applies Select and Volatile to the decoded body. The pointers must already have
-// been validated by New.
+// oracleWithPointers is like oracle, but first applies Select and Volatile to the decoded body. The pointers must
+// already have been validated by New.
 func oracleWithPointers(body []byte, selected string, volatile ...string) (string, error) {
 	if _, err := oracleBy(body, fuzzDepth, func(a, b string) bool { return a == b }); err != nil {
 		return "", err

@@ -76,8 +76,8 @@ func (m *stateMachine) rejectUntilSearchable() Decision {
 	return d
 }
 
-// rulesOutEffectTooEarly reports whether e is an operator's decision that would rule out a side effect before a search at the
-// provider can confirm that there was none.
+// rulesOutEffectTooEarly reports whether e is an operator's decision that would rule out a side effect before a search
+// at the provider can confirm that there was none.
 func (m *stateMachine) rulesOutEffectTooEarly(e Resolve) bool {
 	deniesEffect := e.To == store.StateTerminated || e.To == store.StateRetryable && !e.StepTookEffect
 	return e.Operator != "" && deniesEffect && (e.OnlyStops || m.IsTooEarlyToSearch(m.rec, m.now))

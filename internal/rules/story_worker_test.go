@@ -260,8 +260,8 @@ func (w *worker) sendCommand(verb string, args []string) {
 	}
 }
 
-// runCommands executes script commands inside the handler or one of its steps. The command "end" returns from the step, and
-// "return" returns from both the step and the handler.
+// runCommands executes script commands inside the handler or one of its steps. The command "end" returns from the step,
+// and "return" returns from both the step and the handler.
 func (w *worker) runCommands(ctx context.Context, run *handlerRun, op *dedupe.Operation) (returns bool, _ error) {
 	for order := range run.orders {
 		switch order[0] {

@@ -26,8 +26,8 @@ const (
 
 var errThrottled = errors.New("throttled")
 
-// fakeTable is a fake table with the same number of pages in every segment. Each page holds one record, whose ID identifies
-// the page.
+// fakeTable is a fake table with the same number of pages in every segment. Each page holds one record, whose ID
+// identifies the page.
 type fakeTable struct {
 	pages int
 	// respond, if set, returns the latency and error of a call. Calls are numbered from 1.

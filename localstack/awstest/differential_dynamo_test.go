@@ -116,8 +116,8 @@ func (w *tableWalk) call(kind, response, text string, keys []fields, do func(*dy
 	w.syncItems(kind, keys)
 }
 
-// syncItems copies the state of the given keys from awstest to the other server, so that a known difference does not cause
-// further mismatches.
+// syncItems copies the state of the given keys from awstest to the other server, so that a known difference does not
+// cause further mismatches.
 func (w *tableWalk) syncItems(kind string, keys []fields) {
 	w.Helper()
 	for _, key := range keys {
@@ -216,7 +216,8 @@ func (w *tableWalk) update() {
 	if len(given) > 0 {
 		in.ExpressionAttributeValues = given
 	}
-	call := fmt.Sprintf("update %s: %s, %s%s", fmtItem(in.Key), expression, in.ReturnValues, w.fmtCond(condition, given))
+	call := fmt.Sprintf("update %s: %s, %s%s",
+		fmtItem(in.Key), expression, in.ReturnValues, w.fmtCond(condition, given))
 	kind := "update"
 	switch {
 	case !strings.Contains(expression, "SET") && !strings.Contains(expression, "ADD"):

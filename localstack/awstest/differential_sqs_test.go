@@ -84,10 +84,14 @@ func (w *queueWalk) step() {
 		w.both("release", fmt.Sprintf("release m%d", m), func(s *testQueue) string { return s.hide(m, s.held, 0) })
 	case n < 16 && len(held) > 0:
 		m := choose(w.differ, held)
-		w.both("extend", fmt.Sprintf("extend m%d", m), func(s *testQueue) string { return s.hide(m, s.held, longTimeout) })
+		w.both("extend", fmt.Sprintf("extend m%d", m), func(s *testQueue) string {
+			return s.hide(m, s.held, longTimeout)
+		})
 	case n < 17 && len(gone) > 0:
 		m := choose(w.differ, gone)
-		w.both("delete-again", fmt.Sprintf("delete m%d again", m), func(s *testQueue) string { return s.remove(m, s.gone) })
+		w.both("delete-again", fmt.Sprintf("delete m%d again", m), func(s *testQueue) string {
+			return s.remove(m, s.gone)
+		})
 	case n < 18 && len(released) > 0:
 		m := choose(w.differ, released)
 		w.both("extend-released", fmt.Sprintf("extend released m%d", m), func(s *testQueue) string {

@@ -13,15 +13,16 @@ func redriveTo(arn string, count any) string {
 	return fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":%v}`, arn, count)
 }
 
-// queueWithDLQ creates a work queue and its dead-letter queue. The work queue has a maxReceiveCount of 2 and a 10-second
-// visibility timeout.
+// queueWithDLQ creates a work queue and its dead-letter queue. The work queue has a maxReceiveCount of 2 and a
+// 10-second visibility timeout.
 func (h *harness) queueWithDLQ() (work, dead string) {
 	h.Helper()
 	dead = h.queue("dead")
 	return h.queue("work", "VisibilityTimeout", "10", "RedrivePolicy", redriveTo(h.arn(dead), 2)), dead
 }
 
-// exhaustReceives receives a message maxReceiveCount times, then polls once more so that it moves to the dead-letter queue.
+// exhaustReceives receives a message maxReceiveCount times, then polls once more so that it moves to the dead-letter
+// queue.
 func (h *harness) exhaustReceives(work string) {
 	h.Helper()
 	for range 2 {

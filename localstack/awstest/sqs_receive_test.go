@@ -12,8 +12,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// longPollWhile starts a 20-second long poll and calls the given function while the poll is waiting. It returns the messages
-// received and how long the poll took.
+// longPollWhile starts a 20-second long poll and calls the given function while the poll is waiting. It returns the
+// messages received and how long the poll took.
 func (h *harness) longPollWhile(url string, during func()) ([]types.Message, time.Duration) {
 	h.Helper()
 	start := time.Now()

@@ -26,7 +26,9 @@ import (
 const productionQueue = "https://sqs.eu-west-1.amazonaws.com/123456789012/mails"
 
 func mailer(mails *atomic.Int32) consumer.Config {
-	return consumer.Config{Operation: "mail", Handler: countingRoute("mail", mails).Handler, Recovery: dedupe.AtLeastOnce()}
+	return consumer.Config{
+		Operation: "mail", Handler: countingRoute("mail", mails).Handler, Recovery: dedupe.AtLeastOnce(),
+	}
 }
 
 // A slowTopic simulates slow delivery by holding back sent messages. It releases one on every tenth GetQueueAttributes

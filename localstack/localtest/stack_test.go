@@ -181,7 +181,9 @@ func TestRunProcessesEveryRoute(t *testing.T) {
 		stack.Send(consumertest.MessageOfType(name, "order-17", 1))
 	}
 	stack.Send(consumertest.Message("order-17", 1))
-	stack.Run(consumer.Config{Routes: []consumer.Route{countingRoute("mail", &mails), countingRoute("invoice", &invoices)}})
+	stack.Run(consumer.Config{
+		Routes: []consumer.Route{countingRoute("mail", &mails), countingRoute("invoice", &invoices)},
+	})
 	if mails.Load() != 1 || invoices.Load() != 1 {
 		t.Errorf("got %d emails and %d invoices, want one of each", mails.Load(), invoices.Load())
 	}

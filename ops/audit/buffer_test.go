@@ -28,7 +28,8 @@ func TestOnlyFirstCallerWaitsWhileBufferStaysFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
-		trail := start(t, &fakeSink{before: func([]audit.Entry) error { <-gate; return nil }}, audit.Config{BufferSize: 1},
+		trail := start(t, &fakeSink{before: func([]audit.Entry) error { <-gate; return nil }},
+			audit.Config{BufferSize: 1},
 			audit.Timing{BatchSize: 1, Linger: time.Nanosecond, EnqueueTimeout: 7 * time.Millisecond})
 		next := func() time.Duration { synctest.Wait(); return timeObserve(t, trail) }
 		first := []time.Duration{next(), next(), next(), next()}

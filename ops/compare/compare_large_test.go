@@ -19,13 +19,16 @@ import (
 func TestResultDoesNotDependOnRecordOrder(t *testing.T) {
 	t.Parallel()
 	runScenarios(t, []scenario{
-		{"one line with the keys of two failed attempts", "unexpected a pay re_1; unexpected b pay re_1", func(d *fixture) {
-			d.Steps = []string{"pay"}
-			d.refund("a", d.booksAnd(dedupe.NotCommitted(errLost)))
-			d.refund("b", d.booksAnd(dedupe.NotCommitted(errLost)))
-			d.Lines[0].Reference += " / " + d.Lines[1].Reference
-			d.Lines = d.Lines[:1]
-		}},
+		{
+			"one line with the keys of two failed attempts", "unexpected a pay re_1; unexpected b pay re_1",
+			func(d *fixture) {
+				d.Steps = []string{"pay"}
+				d.refund("a", d.booksAnd(dedupe.NotCommitted(errLost)))
+				d.refund("b", d.booksAnd(dedupe.NotCommitted(errLost)))
+				d.Lines[0].Reference += " / " + d.Lines[1].Reference
+				d.Lines = d.Lines[:1]
+			},
+		},
 		{"two records with the id of a line whose key is unknown", "missing b pay", func(d *fixture) {
 			d.refund("a", returns("re_1", nil))
 			d.refund("b", returns("re_1", nil))

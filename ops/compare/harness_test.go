@@ -37,8 +37,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// fixture simulates a day of refunds in fake time. Its bank ignores idempotency keys and adds a statement line for every
-// payment. The statement's period ends at the next midnight.
+// fixture simulates a day of refunds in fake time. Its bank ignores idempotency keys and adds a statement line for
+// every payment. The statement's period ends at the next midnight.
 type fixture struct {
 	compare.Statement
 

@@ -62,7 +62,8 @@ func TestExportWithoutKeysIsReportedAsDiscrepancy(t *testing.T) {
 		d.Lines[1] = compare.StatementLine{File: "other-bank.csv", Reference: "Refund", ID: "re_2"}
 		steps := []string{"pay"}
 		orders := []compare.RequestedOperation{{Key: d.key("a"), Steps: steps}, {Key: d.key("b"), Steps: steps}}
-		if got, want := summarize(must(compare.FindPaid(orders, d.Lines)).Discrepancies), "no_record re_2"; got != want {
+		got, want := summarize(must(compare.FindPaid(orders, d.Lines)).Discrepancies), "no_record re_2"
+		if got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	})

@@ -261,8 +261,8 @@ func opLabel(operation string) attribute.KeyValue {
 	return attribute.String("claimonce.operation", operation)
 }
 
-// startTwoRouteWorker starts a worker with two routes: mail, which succeeds, and refund, whose bank is down. Only the refund
-// route has a lookup function.
+// startTwoRouteWorker starts a worker with two routes: mail, which succeeds, and refund, whose bank is down. Only the
+// refund route has a lookup function.
 func (h *harness) startTwoRouteWorker() (stop func()) {
 	h.t.Helper()
 	pay := func(context.Context, *dedupe.Operation, refund) (string, error) {

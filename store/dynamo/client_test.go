@@ -39,7 +39,9 @@ func claim(t *testing.T, client *dedupe.Client, key store.Key, body string) engi
 }
 
 // wantClaim claims key and fails the test unless the claim has the given outcome.
-func wantClaim(t *testing.T, client *dedupe.Client, key store.Key, body string, outcome outcome.Outcome) engine.ClaimResult {
+func wantClaim(
+	t *testing.T, client *dedupe.Client, key store.Key, body string, outcome outcome.Outcome,
+) engine.ClaimResult {
 	t.Helper()
 	a := claim(t, client, key, body)
 	if a.Outcome != outcome {

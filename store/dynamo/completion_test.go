@@ -107,8 +107,8 @@ func injectTxFaults(r txHarness, seed uint64) {
 	}
 }
 
-// retrySwap retries a write until it succeeds or conflicts, as the dedupe client does, and returns the stored record. Some
-// retries are delayed until DynamoDB's idempotency token has expired.
+// retrySwap retries a write until it succeeds or conflicts, as the dedupe client does, and returns the stored record.
+// Some retries are delayed until DynamoDB's idempotency token has expired.
 func (r txHarness) retrySwap(
 	t *testing.T, random *rand.Rand, expect store.Precondition, next store.Record,
 ) (current store.Record) {

@@ -52,7 +52,8 @@ func (f fastClock) CompareAndSwap(
 	return shifted(current, -f.ahead), err
 }
 
-// measuredFastClock also simulates a clock that runs ahead, but reports its skew from the server, as the real store does.
+// measuredFastClock also simulates a clock that runs ahead, but reports its skew from the server, as the real store
+// does.
 type measuredFastClock struct{ fastClock }
 
 func (m measuredFastClock) Describe() store.Capabilities {

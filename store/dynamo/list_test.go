@@ -19,8 +19,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// listAllPages fetches every page of a listing. It returns the sorted key IDs, the number of calls, and the number of items
-// scanned.
+// listAllPages fetches every page of a listing. It returns the sorted key IDs, the number of calls, and the number of
+// items scanned.
 func listAllPages(t *testing.T, page func(page string) (store.Page, error)) (ids []string, calls, read int) {
 	t.Helper()
 	for next := ""; ; {
@@ -42,8 +42,8 @@ func listAllPages(t *testing.T, page func(page string) (store.Page, error)) (ids
 	}
 }
 
-// randomRecords returns n records in various states, with random values in the fields that scans filter on. Some have large
-// results.
+// randomRecords returns n records in various states, with random values in the fields that scans filter on. Some have
+// large results.
 func randomRecords(rnd *rand.Rand, n int) []store.Record {
 	recs := make([]store.Record, n)
 	some := func(at time.Time) time.Time {

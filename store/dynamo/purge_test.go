@@ -120,10 +120,13 @@ func TestPurgeKeepsConcurrentlyClaimedRecord(t *testing.T) {
 		h.put(t, store.AbsentAt(expiry), rec)
 		next := samples()["claimed"]
 		next.Key, next.ExpiresAt = rec.Key, time.Time{}
-		done, err := h.store.Purge(t.Context(), store.PurgeRequest{ExpiredBy: expiry, Wait: func(context.Context) error {
-			h.put(t, store.AbsentAt(expiry), next)
-			return nil
-		}})
+		done, err := h.store.Purge(t.Context(), store.PurgeRequest{
+			ExpiredBy: expiry,
+			Wait: func(context.Context) error {
+				h.put(t, store.AbsentAt(expiry), next)
+				return nil
+			},
+		})
 		if err != nil || done.Deleted != 0 {
 			t.Errorf("got %+v, %v, want nothing deleted", done, err)
 		}
@@ -178,7 +181,12 @@ func TestRemoveDeletesOnlyUnchangedExpiredRecord(t *testing.T) {
 			rec  store.Record
 			by   time.Time
 			want bool
-		}{{copied, expiry.Add(-time.Second), false}, {other, expiry, false}, {copied, expiry, true}, {copied, expiry, false}} {
+		}{
+			{copied, expiry.Add(-time.Second), false},
+			{other, expiry, false},
+			{copied, expiry, true},
+			{copied, expiry, false},
+		} {
 			if done, err := h.store.Remove(t.Context(), c.rec, c.by); err != nil || done != c.want {
 				t.Errorf("revision %s, expired by %s: got %v, %v, want %v", c.rec.Revision, c.by, done, err, c.want)
 			}

@@ -49,7 +49,8 @@ func TestVersion01RowsRoundTrip(t *testing.T) {
 	}
 }
 
-// normalizeJSON round-trips columns through JSON so that comparisons ignore differences introduced by jsonb, such as key order.
+// normalizeJSON round-trips columns through JSON so that comparisons ignore differences introduced by jsonb, such as
+// key order.
 func normalizeJSON(columns []any) (v any) {
 	text, _ := json.Marshal(columns)
 	_ = json.Unmarshal(text, &v)

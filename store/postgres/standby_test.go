@@ -277,7 +277,8 @@ func (o outage) await(t *testing.T, condition string) {
 	}
 }
 
-// reconnectAfterOutcome calls run and reconnects the standby only after the handler's outcome is written to the primary.
+// reconnectAfterOutcome calls run and reconnects the standby only after the handler's outcome is written to the
+// primary.
 func (o outage) reconnectAfterOutcome(t *testing.T, run func()) {
 	t.Helper()
 	var caller sync.WaitGroup

@@ -128,8 +128,8 @@ func TestStorePassesConformanceTestsWhenCommitsAreLost(t *testing.T) {
 	}
 }
 
-// retryingStore wraps a store and handles a dropped connection the way the client does: it retries the write, and reports
-// success if it finds its own revision already stored.
+// retryingStore wraps a store and handles a dropped connection the way the client does: it retries the write, and
+// reports success if it finds its own revision already stored.
 type retryingStore struct{ *postgres.Store }
 
 func (r retryingStore) CompareAndSwap(

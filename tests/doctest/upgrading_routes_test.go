@@ -189,7 +189,8 @@ func TestRollingDeployThatAddsOrRenamesTypeRunsEachJobOnce(t *testing.T) {
 	}
 }
 
-// singleHandlerConfig returns the config from before the split into routes: a single handler that switches on the job type.
+// singleHandlerConfig returns the config from before the split into routes: a single handler that switches on the job
+// type.
 func singleHandlerConfig(f *fleet) consumer.Config {
 	return consumer.Config{
 		Operation: "jobs", Recovery: dedupe.SameKey(24 * time.Hour),

@@ -67,7 +67,8 @@ func newCloud(t *testing.T, server *awstest.Server, name string) *cloud {
 	return c
 }
 
-// withBreakableConn returns a copy of c that uses its own connection, along with that connection so that the test can cut it.
+// withBreakableConn returns a copy of c that uses its own connection, along with that connection so that the test can
+// cut it.
 func (c *cloud) withBreakableConn() (*cloud, *breakableConn) {
 	p := &breakableConn{base: c.server.Client(), cut: make(chan struct{})}
 	own := *c
@@ -81,7 +82,8 @@ func (c *cloud) useHTTPClient(conn aws.HTTPClient) {
 	c.sqs, c.dynamo = sqs.NewFromConfig(c.cfg), dynamodb.NewFromConfig(c.cfg)
 }
 
-// breakableConn is an HTTP client that can be disconnected. While it is disconnected, all calls fail, including those in flight.
+// breakableConn is an HTTP client that can be disconnected. While it is disconnected, all calls fail, including those
+// in flight.
 type breakableConn struct {
 	base *http.Client
 

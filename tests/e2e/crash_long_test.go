@@ -15,8 +15,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// crashScenario is a set of operations whose worker is killed at one of three points: before the payment (ids starting with
-// A), after the payment (B), or after a payment that the bank cannot report yet (C).
+// crashScenario is a set of operations whose worker is killed at one of three points: before the payment (ids starting
+// with A), after the payment (B), or after a payment that the bank cannot report yet (C).
 type crashScenario struct {
 	bank *bank
 	at   chan struct{}

@@ -337,8 +337,8 @@ func TestFIFODelayedRetryWaitsInQueue(t *testing.T) {
 	})
 }
 
-// orderRecorder provides a handler that fails at random and records the order of side effects in each group. Each key starts
-// with its group's letter, followed by a number.
+// orderRecorder provides a handler that fails at random and records the order of side effects in each group. Each key
+// starts with its group's letter, followed by a number.
 type orderRecorder struct {
 	d           *workertest.SeededRand
 	mu          sync.Mutex

@@ -188,8 +188,8 @@ func (b *bank) wantEffects(t *testing.T, id string, want int) {
 	}
 }
 
-// separateCheckpoints keeps a reconciler's checkpoints out of the table. They are written at random times, so they could
-// consume a fault injected for a message or be mistaken for a write of a message's record.
+// separateCheckpoints keeps a reconciler's checkpoints out of the table. They are written at random times, so they
+// could consume a fault injected for a message or be mistaken for a write of a message's record.
 type separateCheckpoints struct {
 	*dynamo.Store
 

@@ -316,7 +316,8 @@ func (k *topic) sourceFor(topics []string) *kafka.Source {
 	return kafka.Topic(topics[0], cfg)
 }
 
-// lostResponseSender is a sender whose first call delivers the messages but returns an error, as if the response had been lost.
+// lostResponseSender is a sender whose first call delivers the messages but returns an error, as if the response had
+// been lost.
 type lostResponseSender struct {
 	store.Sender
 

@@ -34,8 +34,8 @@ func resumeBehaviors() map[string]resumeBehavior {
 	}
 }
 
-// stallScenario is a scenario in which worker A blocks after recording its step but before paying, until woken is closed.
-// Meanwhile the reconciler finds no payment, and worker B runs the operation.
+// stallScenario is a scenario in which worker A blocks after recording its step but before paying, until woken is
+// closed. Meanwhile the reconciler finds no payment, and worker B runs the operation.
 type stallScenario struct {
 	bank  *bank
 	woken chan struct{}

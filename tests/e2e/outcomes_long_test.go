@@ -41,7 +41,8 @@ func outcomes() map[string]outcomeCase {
 		"status-500":             {errors.New("status 500"), false, store.StateUnknown, 1},
 		"refused-but-undeclared": {dialError(syscall.ECONNREFUSED), false, store.StateUnknown, 1},
 		"refused": {
-			fmt.Errorf("charge: %w", dedupe.NotCommitted(dialError(syscall.ECONNREFUSED))), false, store.StateCompleted, 2,
+			fmt.Errorf("charge: %w", dedupe.NotCommitted(dialError(syscall.ECONNREFUSED))),
+			false, store.StateCompleted, 2,
 		},
 		"refused-joined": {
 			errors.Join(io.EOF, dedupe.NotCommitted(dialError(syscall.ECONNREFUSED))), false, store.StateCompleted, 2,

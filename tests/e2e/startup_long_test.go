@@ -26,8 +26,8 @@ import (
 	"github.com/claimonce/claimonce/store/s3blob"
 )
 
-// credentialServer returns the URL of a fake credential service that always responds with status. If status is 0, the service
-// refuses connections.
+// credentialServer returns the URL of a fake credential service that always responds with status. If status is 0, the
+// service refuses connections.
 func credentialServer(t *testing.T, status int) string {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -55,7 +55,8 @@ func TestCredentialErrorIsFatalOnlyIfMissingOrRejected(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			basetest.SetIsolatedAWSEnv(t, map[string]string{
-				"AWS_REGION": "eu-west-1", "AWS_EC2_METADATA_DISABLED": "false", c.service: credentialServer(t, c.status),
+				"AWS_REGION": "eu-west-1", "AWS_EC2_METADATA_DISABLED": "false",
+				c.service: credentialServer(t, c.status),
 			})
 			for part, check := range map[string]func(context.Context) error{
 				"queue":  sqs.Queue("https://sqs.eu-west-1.amazonaws.com/123456789012/refunds").Check,

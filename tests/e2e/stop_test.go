@@ -17,8 +17,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// detachedClient is an HTTP client whose requests keep running on the server after the caller cancels them, as an SQS long
-// poll does.
+// detachedClient is an HTTP client whose requests keep running on the server after the caller cancels them, as an SQS
+// long poll does.
 type detachedClient struct{ base *http.Client }
 
 func (u detachedClient) Do(r *http.Request) (*http.Response, error) {

@@ -92,8 +92,8 @@ func (c *cloud) wantBalance(want string) {
 	}
 }
 
-// crashOnTxClient is an HTTP client that simulates a worker crashing as it sends its first transaction. The worker gets no
-// responses from then on, but the transaction may still reach DynamoDB.
+// crashOnTxClient is an HTTP client that simulates a worker crashing as it sends its first transaction. The worker gets
+// no responses from then on, but the transaction may still reach DynamoDB.
 type crashOnTxClient struct {
 	breakableConn
 	lands  bool          // whether the transaction reaches DynamoDB

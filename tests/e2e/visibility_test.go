@@ -17,8 +17,8 @@ import (
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// blackholeClient is an HTTP client that simulates a network partition. Requests made while out is true hang until they are
-// canceled.
+// blackholeClient is an HTTP client that simulates a network partition. Requests made while out is true hang until they
+// are canceled.
 type blackholeClient struct {
 	base *http.Client
 	out  *atomic.Bool

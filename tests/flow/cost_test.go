@@ -230,7 +230,8 @@ func TestShorterLeaseSpeedsUpTakeoverAtHigherCost(t *testing.T) {
 			w.atMost(c.name+"dollars per million five-minute jobs", dollars-idleWrites*writePrice, c.dollars)
 		})
 		withHarness(t, s, func(w *harness) {
-			w.atLeast(c.name+"seconds of store outage that handlers tolerate", w.toleratedOutage(cfg).Seconds(), c.outage)
+			w.atLeast(c.name+"seconds of store outage that handlers tolerate",
+				w.toleratedOutage(cfg).Seconds(), c.outage)
 		})
 	}
 }
@@ -261,8 +262,8 @@ func (h *harness) takeover(cfg consumer.Config, age time.Duration) time.Duration
 	return h.starts[1].Sub(killed)
 }
 
-// toleratedOutage starts handlers at staggered times, disconnects the store, and returns how long it takes for the first
-// handler to be interrupted.
+// toleratedOutage starts handlers at staggered times, disconnects the store, and returns how long it takes for the
+// first handler to be interrupted.
 func (h *harness) toleratedOutage(cfg consumer.Config) time.Duration {
 	p := h.start(1, cfg)
 	for i := range 80 {

@@ -120,7 +120,8 @@ type failure struct {
 	lasts time.Duration
 }
 
-// newRandomQueue generates a test case from seed. Unless noted otherwise, the settings cover the ranges that AWS allows:
+// newRandomQueue generates a test case from seed. Unless noted otherwise, the settings cover the ranges that AWS
+// allows:
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SetQueueAttributes.html
 func newRandomQueue(seed uint64) randomQueue {
 	r := rand.New(rand.NewPCG(seed, 0))

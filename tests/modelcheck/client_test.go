@@ -29,9 +29,9 @@ const maxLatency = time.Minute
 
 var key = store.Key{Tenant: "t", Operation: "refund", ID: "k"}
 
-// TestOperationTakesEffectOnceUnderEveryFault runs one operation on the real client rather than a model, and injects every combination of
-// faults into its calls, up to a limit. In every case, the operation must take effect exactly once and its record must
-// end up completed.
+// TestOperationTakesEffectOnceUnderEveryFault runs one operation on the real client rather than a model, and injects
+// every combination of faults into its calls, up to a limit. In every case, the operation must take effect exactly once
+// and its record must end up completed.
 func TestOperationTakesEffectOnceUnderEveryFault(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
@@ -65,7 +65,8 @@ func TestOperationTakesEffectOnceUnderEveryFault(t *testing.T) {
 	}
 }
 
-// TestRerunCanRepeatEffectIfProviderIgnoresKeys shows that the search finds a second effect where docs/guarantees.md allows one.
+// TestRerunCanRepeatEffectIfProviderIgnoresKeys shows that the search finds a second effect where docs/guarantees.md
+// allows one.
 func TestRerunCanRepeatEffectIfProviderIgnoresKeys(t *testing.T) {
 	t.Parallel()
 	twice := ""
@@ -402,7 +403,8 @@ func (p *process) stall(fault int) {
 	p.sim.logEvent(p, "resumes")
 }
 
-// isRenewal reports whether the write is only a lease renewal, that is, it neither starts a step nor records an outcome.
+// isRenewal reports whether the write is only a lease renewal, that is, it neither starts a step nor records an
+// outcome.
 func (l *simulation) isRenewal(next store.Record) bool {
 	now, _ := l.store.Load(context.Background(), next.Key)
 	begins := slices.ContainsFunc(next.Steps, func(m store.Step) bool {

@@ -11,8 +11,8 @@ import (
 	"github.com/claimonce/claimonce/tests/modelcheck"
 )
 
-// TestGuaranteesHoldInEveryInterleaving explores every interleaving within the bounds for each recovery in docs/guarantees.md. `make
-// exhaustive` uses larger bounds.
+// TestGuaranteesHoldInEveryInterleaving explores every interleaving within the bounds for each recovery in
+// docs/guarantees.md. `make exhaustive` uses larger bounds.
 func TestGuaranteesHoldInEveryInterleaving(t *testing.T) {
 	t.Parallel()
 	rows := table()

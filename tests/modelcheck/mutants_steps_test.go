@@ -109,7 +109,9 @@ func stepMutants() []mutant {
 			name: "a rejection after an unknown outcome counts as a decline", breaks: modelcheck.PayoutIsConsistent,
 			mode: store.Rerun, providerKind: modelcheck.HonorsKeys, payout: &faults{Errors: 1, BadRequests: 1},
 			before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
-				if slices.ContainsFunc(outcomesOf(*ev), func(m store.Step) bool { return m.State == store.StepDeclined }) {
+				if slices.ContainsFunc(outcomesOf(*ev), func(m store.Step) bool {
+					return m.State == store.StepDeclined
+				}) {
 					rec.UnknownEffect = store.UnknownEffectNone
 				}
 			},
@@ -135,7 +137,8 @@ func stepMutants() []mutant {
 	})
 }
 
-// withDefaultMode applies defaults to mutants that don't set a mode: RerunUnlessStarted and a provider that ignores keys.
+// withDefaultMode applies defaults to mutants that don't set a mode: RerunUnlessStarted and a provider that ignores
+// keys.
 func withDefaultMode(all []mutant) []mutant {
 	for i := range all {
 		if all[i].mode == 0 {

@@ -63,8 +63,8 @@ const (
 	slowRequest      = landsLate + 10
 )
 
-// maxLateArrival returns how long a request can stay in flight after its caller gives up. For provider calls, the limit keeps
-// the total of this delay and providerDelay below providerTimeout.
+// maxLateArrival returns how long a request can stay in flight after its caller gives up. For provider calls, the limit
+// keeps the total of this delay and providerDelay below providerTimeout.
 func maxLateArrival(call string) time.Duration {
 	if strings.Contains(call, "/") {
 		return providerTimeout - providerDelay - clientTimeout
@@ -141,8 +141,8 @@ func (l link) forward(ctx context.Context, r *http.Request, body []byte) (*http.
 // keyPattern matches an operation key in a request.
 var keyPattern = regexp.MustCompile(`op-[0-9]+`)
 
-// describeCall returns the name and the subject of a call. The subject is the operation key in the body, or the caller if there
-// is none.
+// describeCall returns the name and the subject of a call. The subject is the operation key in the body, or the caller
+// if there is none.
 func describeCall(r *http.Request, body []byte, caller string) (call, subject string) {
 	_, call, _ = strings.Cut(r.Header.Get("X-Amz-Target"), ".")
 	if call == "" {
@@ -163,8 +163,8 @@ func errorResponse(r *http.Request, status int, code string) *http.Response {
 	}
 }
 
-// A brokerDialer dials the Kafka broker on behalf of a process. Its connections close when the process crashes and stall while
-// it is paused.
+// A brokerDialer dials the Kafka broker on behalf of a process. Its connections close when the process crashes and
+// stall while it is paused.
 type brokerDialer struct {
 	p    *process
 	base func(ctx context.Context, network, host string) (net.Conn, error)

@@ -186,7 +186,8 @@ func (f stepDroppingStore) CompareAndSwap(
 	return f.skewedStore.CompareAndSwap(ctx, key, expect, next)
 }
 
-// falseDeclineStore is a faulty store that records an interrupted payment step as declined when its record becomes retryable.
+// falseDeclineStore is a faulty store that records an interrupted payment step as declined when its record becomes
+// retryable.
 type falseDeclineStore struct{ *skewedStore }
 
 func (h falseDeclineStore) CompareAndSwap(

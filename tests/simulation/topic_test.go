@@ -248,8 +248,8 @@ func (q *topic) injectBrokerError(c chances) {
 	})
 }
 
-// removeDeadMembers removes dead members from the consumer group. Kafka does this when a session times out, but kfake never removes
-// a member that died between joining the group and requesting its assignment.
+// removeDeadMembers removes dead members from the consumer group. Kafka does this when a session times out, but kfake
+// never removes a member that died between joining the group and requesting its assignment.
 func (q *topic) removeDeadMembers(alive func(name string) bool) error {
 	g := q.broker.GroupInfo(group)
 	if g == nil {

@@ -12,7 +12,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// checkRemoval is called for each message deleted from the queue. It checks that the order took effect or was dead-lettered.
+// checkRemoval is called for each message deleted from the queue. It checks that the order took effect or was
+// dead-lettered.
 func (s *simulation) checkRemoval(o order) {
 	done := slices.ContainsFunc(s.payments(o.key), func(p payment) bool { return p.amount == o.amount })
 	if !done && !slices.ContainsFunc(s.transport.deadLetters(), func(l deadLetter) bool { return l.order == o }) {
@@ -28,8 +29,8 @@ func (s *simulation) checkPaidOnce(key string) {
 	}
 }
 
-// drainAndVerify verifies the outcome of a chaos run. It waits for the system to become idle, redrives the dead letters, and then
-// resends every request, checking the results after each phase.
+// drainAndVerify verifies the outcome of a chaos run. It waits for the system to become idle, redrives the dead
+// letters, and then resends every request, checking the results after each phase.
 func (s *simulation) drainAndVerify(all []demand, last *process) {
 	if s.topic != nil {
 		s.all.Go(func() {
@@ -66,8 +67,8 @@ func (s *simulation) redrive(all []demand) {
 	s.await("after a redrive", all)
 }
 
-// drainTimeout is how long the system may take to become idle. It is generous because an operation can repeatedly have an
-// unknown outcome, be looked up, and run again until it is out of attempts.
+// drainTimeout is how long the system may take to become idle. It is generous because an operation can repeatedly have
+// an unknown outcome, be looked up, and run again until it is out of attempts.
 const drainTimeout = 12 * time.Hour
 
 func (s *simulation) await(when string, all []demand) {
@@ -217,8 +218,8 @@ func (s *simulation) repliesOf(key string) map[string]bool {
 	return s.replies[key]
 }
 
-// checkResends resends each request, followed by a different request with the same key. The duplicate must be replayed from
-// the record, and the different request must be rejected.
+// checkResends resends each request, followed by a different request with the same key. The duplicate must be replayed
+// from the record, and the different request must be rejected.
 func (s *simulation) checkResends(all []demand) {
 	producer := s.process("producer")
 	type before struct {

@@ -49,7 +49,8 @@ func (p *process) has(f workerFault) bool {
 	return p.fault == f && p.chaosActive.Load() && time.Now().Before(p.faultEnds)
 }
 
-// injectFaults applies the process's own fault to a call, followed by the random network faults that affect all processes.
+// injectFaults applies the process's own fault to a call, followed by the random network faults that affect all
+// processes.
 func (l link) injectFaults(ctx context.Context, r *http.Request, body []byte) (*http.Response, error) {
 	target := r.Header.Get("X-Amz-Target")
 	toProvider, toStore := target == "", strings.HasPrefix(target, "DynamoDB")

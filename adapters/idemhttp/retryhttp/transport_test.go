@@ -22,8 +22,9 @@ import (
 
 const payment = `{"cents":100}`
 
-// A scriptedServer is a fake server that returns its responses in order and then keeps repeating the last one. Each response is
-// "reset", "hang", or a status code followed by any of "|Header: value", "|{body}" and "|cut" (a truncated body).
+// A scriptedServer is a fake server that returns its responses in order and then keeps repeating the last one. Each
+// response is "reset", "hang", or a status code followed by any of "|Header: value", "|{body}" and "|cut" (a truncated
+// body).
 type scriptedServer struct {
 	t         *testing.T
 	responses []string
@@ -336,7 +337,8 @@ func TestLongResponseIsNotTruncated(t *testing.T) {
 	want := strings.Repeat("receipt", 1<<19)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, want) }))
 	defer server.Close()
-	if got := post(t.Context(), newTransport(server.Client().Transport), server.URL, "Idempotency-Key"); got.body != want {
+	got := post(t.Context(), newTransport(server.Client().Transport), server.URL, "Idempotency-Key")
+	if got.body != want {
 		t.Errorf("got %d bytes and %v, want %d bytes", len(got.body), got.err, len(want))
 	}
 }

@@ -33,8 +33,8 @@ func (h *harness) configure(cfg Config) {
 	h.now = h.began
 }
 
-// afterEvent checks the invariants and carries out evictions. Like the worker's applyScheduleLocked, it is called after every
-// event.
+// afterEvent checks the invariants and carries out evictions. Like the worker's applyScheduleLocked, it is called after
+// every event.
 func (h *harness) afterEvent() {
 	h.t.Helper()
 	h.s.CanStart(h.now)

@@ -224,8 +224,8 @@ func (c hookedContext) Err() error {
 	return c.Context.Err()
 }
 
-// noopProcessor is a processor for a worker that receives no messages. It lets a test run a worker without a Consumer, which
-// would wrap the test's context in its own.
+// noopProcessor is a processor for a worker that receives no messages. It lets a test run a worker without a Consumer,
+// which would wrap the test's context in its own.
 type noopProcessor struct{ worker.Processor }
 
 func (noopProcessor) Check(context.Context) error { return nil }

@@ -378,7 +378,8 @@ func TestReassignmentAbandonsOnlyWaitingMessages(t *testing.T) {
 	})
 }
 
-// rebalancingSource is a source that revokes each message one second after delivering it, and counts abandoned messages.
+// rebalancingSource is a source that revokes each message one second after delivering it, and counts abandoned
+// messages.
 type rebalancingSource struct {
 	*fakeQueue
 

@@ -18,7 +18,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// lateSource is a source that simulates a slow connection by delaying the first batch that starts with the given message ID.
+// lateSource is a source that simulates a slow connection by delaying the first batch that starts with the given
+// message ID.
 type lateSource struct {
 	*fakeQueue
 
@@ -311,7 +312,8 @@ func TestGroupOrderIsPreservedUnderRandomDelaysAndFailures(t *testing.T) {
 				w.Stop()
 				h.WantQueueEmpty()
 				for g := range want {
-					if got := slices.Compact(withPrefix(h.IDsInRunOrder(), fmt.Sprint("g", g))); !slices.Equal(got, want[g]) {
+					got := slices.Compact(withPrefix(h.IDsInRunOrder(), fmt.Sprint("g", g)))
+					if !slices.Equal(got, want[g]) {
 						t.Errorf("group %d ran %q, want %q", g, got, want[g])
 					}
 				}
@@ -363,7 +365,8 @@ func (o *pollAheadSource) Receive(ctx context.Context, limit int) ([]*queue.Mess
 // polled before the nack, which must not overtake the head.
 func TestMessagePolledBeforeNackDoesNotOvertakeHead(t *testing.T) {
 	onSharedQueue(t, func(t *testing.T, h *harness) {
-		h.Queue.NoGroupBlocking, h.Source, h.Config.Workers = true, &pollAheadSource{sharedQueue: sharedQueue{h.Queue, 0}}, 1
+		h.Queue.NoGroupBlocking, h.Config.Workers = true, 1
+		h.Source = &pollAheadSource{sharedQueue: sharedQueue{h.Queue, 0}}
 		h.Handle = h.failsOnce("a", 500*time.Millisecond, 5*time.Second)
 		h.Queue.Send(grouped("g", "a", "b")...)
 		h.RunWorkerFor(time.Minute)

@@ -240,8 +240,8 @@ func TestProbeBackoffResetsAfterOutage(t *testing.T) {
 	})
 }
 
-// panicInStore makes the store panic in every call for which on returns true. Other calls fail with otherwise, or succeed if
-// it is nil.
+// panicInStore makes the store panic in every call for which on returns true. Other calls fail with otherwise, or
+// succeed if it is nil.
 func (h *harness) panicInStore(on func(call string) bool, otherwise error) {
 	h.Store.SetHooks(func(call, _ string, _ store.Record) error {
 		if on(call) {

@@ -226,7 +226,8 @@ func TestNumberOfHeldMessagesIsBounded(t *testing.T) {
 	})
 }
 
-// misbehavingSource violates the Source contract: it can return an empty batch with no error, or more messages than requested.
+// misbehavingSource violates the Source contract: it can return an empty batch with no error, or more messages than
+// requested.
 type misbehavingSource struct {
 	*fakeQueue
 

@@ -135,7 +135,8 @@ func FuzzHandOver(f *testing.F) {
 	})
 }
 
-// replaceTail simulates log truncation by replacing the records in [from, end) with new ones from the next leader epoch.
+// replaceTail simulates log truncation by replacing the records in [from, end) with new ones from the next leader
+// epoch.
 func (l *partitionLog) replaceTail(from, end int64) {
 	l.epoch++
 	for ; from < end; from++ {

@@ -25,8 +25,8 @@ type Retention struct {
 // minRetryTime is the minimum time that a failing record is retried before retention forces it out of its topic.
 const minRetryTime = 15 * time.Minute
 
-// IsInFirstHalf reports whether the message may wait until t for any reason, which is the case during the first half of its
-// retention period.
+// IsInFirstHalf reports whether the message may wait until t for any reason, which is the case during the first half of
+// its retention period.
 func (r Retention) IsInFirstHalf(t time.Time) bool { return r.Period == 0 || t.Before(r.half()) }
 
 // IsAlmostOver reports whether the message is in the final minutes of its retention period.

@@ -23,7 +23,8 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// A lambdaFunc simulates an instance of a Lambda function. Each method invokes it and returns the AWS calls that it made.
+// A lambdaFunc simulates an instance of a Lambda function. Each method invokes it and returns the AWS calls that it
+// made.
 type lambdaFunc struct {
 	*harness
 

@@ -11,8 +11,8 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/iamtest"
 )
 
-// exemptCalls lists the calls that are deliberately absent from every policy. Table setup requires more privileges than any
-// role has, and a transaction is authorized by the permissions for its individual writes.
+// exemptCalls lists the calls that are deliberately absent from every policy. Table setup requires more privileges than
+// any role has, and a transaction is authorized by the permissions for its individual writes.
 var exemptCalls = []string{"CreateTable", "UpdateTable", "UpdateTimeToLive", "TransactWriteItems"}
 
 // The scenario tests can miss AWS calls that are rarely made, so this test searches the source code for calls and

@@ -53,8 +53,8 @@ func (h *harness) send(url string, keys ...string) {
 	}
 }
 
-// runWorker runs a worker for an hour of fake time. It also verifies that the table and queue, which are configured as in
-// the Terraform module, pass the worker's startup check.
+// runWorker runs a worker for an hour of fake time. It also verifies that the table and queue, which are configured as
+// in the Terraform module, pass the worker's startup check.
 func (h *harness) runWorker(
 	url string, store store.Store, cfg consumer.Config,
 	handle func(context.Context, *dedupe.Operation, int) (string, error),
@@ -114,8 +114,8 @@ func randomText(n int) string {
 	return string(b)
 }
 
-// writeAppItem is a handler that writes an application item in the transaction that completes the operation. The item has a
-// fixed ID and must not exist yet, so only the first operation's transaction succeeds.
+// writeAppItem is a handler that writes an application item in the transaction that completes the operation. The item
+// has a fixed ID and must not exist yet, so only the first operation's transaction succeeds.
 func writeAppItem(_ context.Context, op *dedupe.Operation, _ int) (string, error) {
 	op.OnRejected(dedupe.Permanent)
 	return "booked", dynamo.Tx(op, types.TransactWriteItem{Put: &types.Put{

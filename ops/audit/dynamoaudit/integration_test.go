@@ -23,7 +23,8 @@ import (
 	"github.com/claimonce/claimonce/ops/audit/dynamoaudit"
 )
 
-// externalServer provides access to a third-party DynamoDB server: a client for direct calls, and the options to pass to Open.
+// externalServer provides access to a third-party DynamoDB server: a client for direct calls, and the options to pass
+// to Open.
 type externalServer struct {
 	client *dynamodb.Client
 	opts   []func(*config.LoadOptions) error

@@ -119,8 +119,13 @@ func TestOpenFailsFastWithActionableError(t *testing.T) { //nolint:tparallel // 
 			[]string{"table audit", "nobody"},
 			true,
 		},
-		"no name":      {localEnv(url), "", dynamoaudit.Config{}, []string{"name is empty"}, false},
-		"bad settings": {localEnv(url), "audit", dynamoaudit.Config{Retention: -5}, []string{"Retention is -5ns"}, false},
+		"no name": {localEnv(url), "", dynamoaudit.Config{}, []string{"name is empty"}, false},
+		"bad settings": {
+			localEnv(url), "audit",
+			dynamoaudit.Config{Retention: -5},
+			[]string{"Retention is -5ns"},
+			false,
+		},
 		"no server": {
 			localEnv("http://127.0.0.1:1"), "audit",
 			dynamoaudit.Config{},

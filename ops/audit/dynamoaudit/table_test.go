@@ -321,8 +321,8 @@ func TestCorruptItemDoesNotHideOtherEntries(t *testing.T) {
 
 func sortKeyOf(e audit.Entry) string { return e.Time.Format("2006-01-02T15:04:05.000000000Z ") + e.ID }
 
-// throttler is an HTTP client that forwards only some of the items in each BatchWriteItem request and returns the rest as
-// unprocessed, as DynamoDB does when a partition is throttled.
+// throttler is an HTTP client that forwards only some of the items in each BatchWriteItem request and returns the rest
+// as unprocessed, as DynamoDB does when a partition is throttled.
 type throttler struct {
 	base  aws.HTTPClient
 	takes []int // number of items to accept in each call; the last value repeats

@@ -71,7 +71,8 @@ func TestTrendOfReportsNoGrowthWithTooFewSamples(t *testing.T) {
 	}
 }
 
-// fakeResult returns a result in which memory usage is flat and the goroutine count increases by leak with every sample.
+// fakeResult returns a result in which memory usage is flat and the goroutine count increases by leak with every
+// sample.
 func fakeResult(samples, leak int) soak.Result {
 	r := soak.Result{Plan: soak.RunPlan{Duration: time.Hour}}
 	for i := range samples {

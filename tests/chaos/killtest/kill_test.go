@@ -23,8 +23,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// parallelism is the number of test cases that run in parallel. It can be high because they spend most of their time waiting
-// for leases to expire.
+// parallelism is the number of test cases that run in parallel. It can be high because they spend most of their time
+// waiting for leases to expire.
 const parallelism = "24"
 
 func TestMain(m *testing.M) {

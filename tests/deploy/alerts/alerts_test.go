@@ -265,8 +265,8 @@ func evaluate(t *testing.T, rec recording, wants ...object) {
 	}
 }
 
-// formatSeries formats a series in promtool's input notation. Like Prometheus, it marks the series as stale at the first
-// scrape from which it is missing.
+// formatSeries formats a series in promtool's input notation. Like Prometheus, it marks the series as stale at the
+// first scrape from which it is missing.
 func formatSeries(values map[int]float64, minutes int) string {
 	var words []string
 	for minute := range minutes + 1 {

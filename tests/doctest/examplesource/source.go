@@ -164,7 +164,8 @@ func (s *Source) Close(ctx context.Context) error {
 	return nil
 }
 
-// wrapError adds context to a broker error and maps it to the matching queue error, if any, so the worker can act on it.
+// wrapError adds context to a broker error and maps it to the matching queue error, if any, so the worker can act on
+// it.
 func wrapError(what string, err error) error {
 	switch {
 	case err == nil:

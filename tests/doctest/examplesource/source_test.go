@@ -72,7 +72,8 @@ func deadLetters(ctx context.Context, client *broker.Client) (all []adaptertest.
 	return all, err
 }
 
-// A refundEnv is a test fixture whose queue starts with one refund message. Its handler sends a receipt for each refund.
+// A refundEnv is a test fixture whose queue starts with one refund message. Its handler sends a receipt for each
+// refund.
 type refundEnv struct {
 	t       *testing.T
 	cfg     examplesource.Config

@@ -147,8 +147,8 @@ func (j *checker) work(t *testing.T, transport string, source queue.Source, stor
 		transport, len(j.sent), j.kinds(), j.malformed(), j.dead, len(j.effects), (int(j.max)-int(atFirst))>>20)
 }
 
-// checkMemory checks that total allocations are proportional to the amount of data sent, and that the live heap grew by no
-// more than that amount plus a fixed allowance. Both figures include the server and clients, which run in the same
+// checkMemory checks that total allocations are proportional to the amount of data sent, and that the live heap grew by
+// no more than that amount plus a fixed allowance. Both figures include the server and clients, which run in the same
 // process.
 func checkMemory(t *testing.T, messages, sent, allocated, more int) {
 	t.Helper()

@@ -151,8 +151,8 @@ func (s *input) fill(n int, value string) {
 	}
 }
 
-// generateInputs generates the messages for a test. Every eighth is a plain valid message, and the rest cycle through the common
-// kinds and the transport-specific kinds in own, some of which are valid too.
+// generateInputs generates the messages for a test. Every eighth is a plain valid message, and the rest cycle through
+// the common kinds and the transport-specific kinds in own, some of which are valid too.
 func generateInputs(messages int, own map[string]func(*input, int)) []input {
 	all := kinds()
 	maps.Copy(all, own)

@@ -97,8 +97,8 @@ func compareRefunds(tb testing.TB, client *dedupe.Client, refunds int) {
 	}
 }
 
-// syntheticStore is a fake store that lists a million refunds, with timestamps two seconds apart. It builds each page on
-// demand instead of holding the records in memory.
+// syntheticStore is a fake store that lists a million refunds, with timestamps two seconds apart. It builds each page
+// on demand instead of holding the records in memory.
 type syntheticStore struct {
 	store.Store
 

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// newSortKeyHarness returns a harness with an extra table, "two", which has the partition key p (S) and the sort key s (N). The
-// table has two indexes on s2 (S): "keys" projects only the keys, and "some" also projects x.
+// newSortKeyHarness returns a harness with an extra table, "two", which has the partition key p (S) and the sort key s
+// (N). The table has two indexes on s2 (S): "keys" projects only the keys, and "some" also projects x.
 func newSortKeyHarness(t *testing.T) *harness {
 	t.Helper()
 	h := newHarness(t)
