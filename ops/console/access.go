@@ -43,7 +43,7 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	switch {
 	case !c.isAllowedHost(hostName(r.Host)):
-		http.Error(w, "Unknown host name. If it is yours, add it to Config.Hosts.", http.StatusMisdirectedRequest)
+		http.Error(w, "Unknown host name. If you own it, add it to Config.Hosts.", http.StatusMisdirectedRequest)
 	case c.csrf.Check(r) != nil:
 		http.Error(w, "This request came from another site. Nothing was changed.", http.StatusForbidden)
 	case c.session != nil && !c.session.authenticate(w, r):

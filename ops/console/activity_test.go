@@ -139,7 +139,7 @@ func TestTimelineShowsEveryAttemptEvenAfterRecordIsDeleted(t *testing.T) {
 		story := []string{
 			"12.50 <b>EUR", "Attempt 1", "“reserve”: completed", "“transfer”: tried, no effect",
 			"bank: <closed>", "Attempt 2", "<span>2000-01-01T</span>00:01:00.123<span>Z</span>",
-			"“transfer”: completed", "“notify”: completed", "It completed",
+			"“transfer”: completed", "“notify”: completed", "The operation completed",
 		}
 		p := w.OpenPage("activity").WantHTML("An earlier attempt: bank").WantAbsent("<code>IncludeDetails")
 		p.Get("activity?q=12.50").WantHTML("payout-1").WantAbsent("hash:")
@@ -194,7 +194,7 @@ func TestCaughtDeclineDoesNotLookLikeASuccess(t *testing.T) {
 			dedupetest.HandlerSucceedingDespiteDecline)
 		basetest.Must(t, err)
 		w.OpenPage("operation?id="+url.QueryEscape(key.StoreID())).WantAbsent("took effect").
-			WantHTML(`class="badge bad">Declined<`, dedupetest.DeclineReason, "Its last step was declined")
+			WantHTML(`class="badge bad">Declined<`, dedupetest.DeclineReason, "The last step was declined")
 		w.OpenPage("activity?state=declined").WantHTML("Declined: 1", "order-99").WantAbsent("took effect")
 		w.OpenPage("activity?state=completed").WantAbsent("order-99")
 	})

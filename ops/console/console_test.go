@@ -80,7 +80,7 @@ func TestMinimalConfigIsReadOnlyAndLocalOnly(t *testing.T) {
 	withConsole(t, func(t *testing.T, w *testEnv) {
 		w.OpenPage("").WantHTML("read-only", "cannot tell whether workers are running").
 			Click("order-17").
-			WantHTML("not have permission to make decisions", "A worker claimed it", "has no audit table").
+			WantHTML("not have permission to make decisions", "A worker claimed the operation", "has no audit table").
 			Click("Dead letters").WantHTML("No queue is configured").
 			Click("Decisions").WantHTML("No audit table is configured")
 		proxied := w.OpenPage("").SendRequest("GET", "", nil, func(r *http.Request) {

@@ -110,7 +110,9 @@ func (c *Console) showMessageBody(
 		return pageResponse{}, err
 	}
 	if p.ContentHidden {
-		return pageResponse{}, httpStatusError{http.StatusForbidden, "This dead letter may belong to somebody else."}
+		return pageResponse{}, httpStatusError{
+			http.StatusForbidden, "This dead letter may belong to another tenant or operation.",
+		}
 	}
 	by := triage.Actor{Name: req.Name, Reason: "message " + p.Message.ID} // The message may have no key, so log its ID.
 	if err := c.client.WriteIntentAuditEntry(ctx, by, eventViewBody, p.Record); err != nil {

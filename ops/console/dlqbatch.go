@@ -167,9 +167,9 @@ func describeUnread(batch *triage.DeadLetterBatch) string {
 	case batch.Unread == 0:
 		return ""
 	case len(batch.DeadLetters) >= maxDeadLetters:
-		return read + "The console cannot show more than that at once."
+		return read + "The console cannot show any more dead letters at once."
 	}
-	return read + "Another console or command may hold the rest. After a redrive, the count can lag by a minute."
+	return read + "Another console or command may be holding the rest. After a redrive, the count can lag by a minute."
 }
 
 func (c *Console) releaseDeadLetters(

@@ -228,7 +228,7 @@ func TestProducerRecordIsShownAsEnqueuedNotCompleted(t *testing.T) {
 			r.Outbox.SentAt, r.Attention.At = time.Now(), time.Time{}
 		})
 		w.OpenPage(operation("produced")).WantHTML(">Enqueued<", "does not show whether a worker processed them").
-			WantAbsent("It took effect").WantAbsent("A worker claimed it")
+			WantAbsent("It took effect").WantAbsent("A worker claimed the operation")
 	})
 }
 

@@ -110,7 +110,8 @@ func (c *Console) addRedriveToForm(f *actionConfirmationForm, user User, dlq *re
 	f.addWarning(l.SharedTopicWarning())
 	f.CannotPayAgain = f.CannotPayAgain && l.IsSafeToRedrive()
 	if l.NeedsWarning() {
-		f.addWarning("This can take effect twice. Ask the provider first whether an earlier attempt took effect.")
+		f.addWarning("The operation can take effect twice. " +
+			"Ask the provider first whether an earlier attempt took effect.")
 		f.addWarning(triage.RestoredStoreWarning)
 	}
 	switch p, send := c.pendingRedriveProposal(l), row.execute; {
