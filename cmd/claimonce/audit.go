@@ -32,7 +32,7 @@ func (a *app) addActorFlags(cmd *cobra.Command, by *triage.Actor, reasonHelp str
 	}
 	f.StringVar(&by.Name, "by", cmp.Or(a.getenv("CLAIMONCE_OPERATOR"), a.currentUser()),
 		"your `name` in the audit trail (default $CLAIMONCE_OPERATOR, or user@host)")
-	f.Lookup("by").DefValue = "" // This keeps the help the same on every machine.
+	f.Lookup("by").DefValue = "" // Hide the default so that the help text is the same on every machine.
 	f.StringVar(&a.auditFile, "audit-file", a.getenv("CLAIMONCE_AUDIT_FILE"),
 		"`path` of the audit trail, for emulators only (default $CLAIMONCE_AUDIT_FILE)")
 }

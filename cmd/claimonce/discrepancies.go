@@ -109,8 +109,8 @@ func (c *compareCmd) lineLocation(line compare.StatementLine) string {
 	return strconv.Itoa(line.Number)
 }
 
-// printWhatWasCompared summarizes what was and was not compared, so that the operator knows how much a result of "no
-// discrepancies" covers.
+// printWhatWasCompared summarizes what was and was not compared, so that the operator does not read too much into
+// "No discrepancies".
 func (c *compareCmd) printWhatWasCompared(w io.Writer, found compare.Comparison) {
 	lines := pluralize(len(c.statement.Lines), "line")
 	fmt.Fprintf(w, "Read %s and %s of %s. Booked once, as recorded: %s.\n",

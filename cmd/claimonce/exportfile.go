@@ -33,7 +33,7 @@ type exportCheckpoint struct {
 	exportCounts
 
 	Options   string    `json:"options"` // the flags that determine the file's contents
-	Table     string    `json:"table"`   // checked on resume, because a different table would accept the same cursors
+	Table     string    `json:"table"`   // saved so that --resume can refuse to continue on a different table
 	StartedAt time.Time `json:"started_at"`
 	To        time.Time `json:"to"` // end of the period; saved because --older-than is relative to the current time
 
@@ -43,7 +43,7 @@ type exportCheckpoint struct {
 	FileSize     int64                    `json:"size"` // bytes written for the records before ScanPosition
 
 	Corrupt   int           `json:"corrupt"`
-	MinWindow time.Duration `json:"window"` // the shortest retention seen, to warn that older records may be gone
+	MinWindow time.Duration `json:"window"` // the shortest dedupe window seen; older records may have been deleted
 
 	// These fields collect the names seen so far, to detect a misspelled --operation, --tenant or --label.
 	TypoCheck    scopeTypoCheck `json:"typo_check"`
@@ -142,13 +142,13 @@ func resumePartialFile(path string, at *exportCheckpoint) (*partialExportFile, e
 		return nil, cannot(errors.New("the partial file is missing lines"))
 	}
 	p := &partialExportFile{finalPath: path}
-	if err := p.saveCheckpoint(*at); err != nil { // The new nonce aborts an earlier export that is still running.
+	if err := p.saveCheckpoint(*at); err != nil { // If the earlier export is still running, this makes it abort.
 		return nil, err
 	}
 	if err := os.Truncate(path+partialSuffix, at.FileSize); err != nil {
 		return nil, err
 	}
-	p.file, err = os.OpenFile(path+partialSuffix, os.O_WRONLY|os.O_APPEND, 0o600) //nolint:gosec // As above.
+	p.file, err = os.OpenFile(path+partialSuffix, os.O_WRONLY|os.O_APPEND, 0o600) //nolint:gosec // Trusted path.
 	if err != nil {
 		return nil, err
 	}

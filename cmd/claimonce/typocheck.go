@@ -20,7 +20,7 @@ type scopeTypoCheck struct {
 	operation string          // "" matches any operation
 	tenants   map[string]bool // a record must match one of these; nil matches any tenant
 
-	// An export saves these fields with its checkpoint.
+	// The export command saves these fields in its checkpoint.
 	Found      bool          `json:"found"`
 	Operations cappedNameSet `json:"operations"`
 	Tenants    cappedNameSet `json:"tenants"` // tenants seen in records of the requested operation
@@ -125,7 +125,7 @@ const maxNamesShown = 20
 func (s *cappedNameSet) add(name string) {
 	if i, known := slices.BinarySearch(*s, name); !known {
 		all := slices.Insert(*s, i, name)
-		*s = all[:min(len(all), maxNamesShown+1)] // The extra name shows that there are more.
+		*s = all[:min(len(all), maxNamesShown+1)] // Keep one extra name so that String knows to add "and more".
 	}
 }
 

@@ -93,7 +93,7 @@ func (a *app) addRoutingFlags(cmd *cobra.Command, r *triage.OperationRouting) {
 		"`name` of the operation that handles messages without Operation-Name")
 }
 
-// operationsFlag is a flag that can be repeated. Its first use replaces the default, even with an empty name.
+// operationsFlag is a flag that can be repeated. Passing the flag discards the default, even if the value is empty.
 type operationsFlag struct {
 	names   *[]string
 	changed bool
