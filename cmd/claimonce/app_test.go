@@ -29,7 +29,7 @@ func TestInvalidCommandsPrintHelpfulErrors(t *testing.T) {
 		}{
 			{"lst", exitUsage, "unknown command"},
 			{"list --attentoin", exitUsage, "--help"},
-			{"list --state=", exitUsage, "the states are"},
+			{"list --state=", exitUsage, "valid values are"},
 			{"list --state lost", exitUsage, "in_progress"},
 			{"list --state failed --older-than 3x", exitUsage, "15d"},
 			{"list --limit 0", exitUsage, "positive"},

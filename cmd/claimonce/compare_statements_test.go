@@ -201,7 +201,7 @@ func TestCompareChecksThatPaymentsFallWithinPeriod(t *testing.T) {
 		{"a slow bank", allPaid, laterNight + " --max-latency 36h --to 2000-01-06", exitOK, ""},
 		{"a late line without an id", headerRow + rowA, laterNight + " --id=", exitRejected, "from 2000-01-01"},
 		{"a decline long after a retry", headerRow + "9,<c>,declined,\n", laterNight, exitDiscrepancies, "returned "},
-		{"a late reversal", headerRow + "9,<a>,returned,\n", laterNight, exitDiscrepancies, "reversal of an extra"},
+		{"a late reversal", headerRow + "9,<a>,returned,\n", laterNight, exitDiscrepancies, "reversal of a duplicate"},
 		{"a quiet day with fees", headerRow + "5,rent,paid,\n6,,fee,\n", laterNight, exitOK, ""},
 		{"quiet day, no keys", headerRow + "5,,paid,\n", laterNight + " --reference=", exitDiscrepancies, "no_record"},
 		{"a quiet day on a shared account", charged, laterNight, exitOK, ""},

@@ -227,7 +227,7 @@ func TestInconclusiveCompareSuggestsOnlyMissingFlags(t *testing.T) {
 	withCLI(t, func(t *testing.T, h *harness) {
 		h.input = "reference,status\n" + h.refund("a", "re_1", nil) + ",paid\n"
 		time.Sleep(3 * day)
-		const classify, period = "Classify with --paid", "period with --from and --to"
+		const classify, period = "Classify the lines with --paid", "period with --from and --to"
 		for _, c := range []struct{ flags, want, unwanted string }{
 			{"--paid status=paid", period, classify},
 			{"--from 2000-01-01 --to 2000-01-03", classify, period},

@@ -184,7 +184,7 @@ func (c *compareCmd) printLegend(w io.Writer, found compare.Comparison) {
 			"or the first if the record has no id.",
 		compare.Unexpected: "The step took effect, although its record says otherwise. Don't let it run again.",
 		compare.Returned: "The statement shows the payment as declined or returned. " +
-			"That may be the reversal of an extra booking, " +
+			"The line may only be the reversal of a duplicate booking, " +
 			"so pay again only if the provider confirms that no booking of this step is still in effect.",
 		compare.Missing: "The step is recorded as having taken effect, but is not in the statement. " +
 			"Ask the provider before you pay it again.",
@@ -199,7 +199,8 @@ func (c *compareCmd) printLegend(w io.Writer, found compare.Comparison) {
 	// Imported records list no steps. --step can supply the step names, but not the iterations of a step that runs in a
 	// loop, so the statement lines for those iterations appear to have no record.
 	if found.Imported > 0 {
-		meanings[compare.NoRecord] += " Imported records need --step, and their loop iterations cannot be matched."
+		meanings[compare.NoRecord] += " To match imported records, name their steps with --step. " +
+			"Steps that they ran in a loop cannot be matched."
 	}
 	fmt.Fprintln(w)
 	for _, d := range found.Discrepancies {
@@ -210,7 +211,7 @@ func (c *compareCmd) printLegend(w io.Writer, found compare.Comparison) {
 	}
 	if first := found.Discrepancies[0]; first.Kind != compare.NoRecord {
 		fmt.Fprintf(w, "\nTo see the record's ids, run: %s --result\n"+
-			"To see how it happened, search the console for its key.\n", c.inspectCommand(first.Key))
+			"To see the operation's history, search the console for its key.\n", c.inspectCommand(first.Key))
 	}
 }
 

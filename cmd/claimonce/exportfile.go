@@ -239,7 +239,7 @@ func (p *partialExportFile) closeWithResumeHint(cause error) error {
 	if p.lastCheckpoint == nil {
 		return errors.Join(cause, os.Remove(p.file.Name()))
 	}
-	return fmt.Errorf("stopped: %w; %s is not complete; to continue, add --resume", cause, p.file.Name())
+	return fmt.Errorf("the export stopped: %w; %s is not complete; to continue, add --resume", cause, p.file.Name())
 }
 
 // finalize renames the file to its final path and syncs the directory to make the rename durable.

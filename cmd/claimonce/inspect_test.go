@@ -69,7 +69,7 @@ func TestAllowRetryReportsWhenTheRetryWillRun(t *testing.T) {
 		h.seed("order-1", true, errReset)
 		time.Sleep(20 * time.Minute)
 		h.wantText("allow-retry order-1 -o refund -t acme --reason x --yes",
-			"if still queued, is redelivered after its backoff, usually within an hour")
+			"will be redelivered after its backoff if still queued, usually within an hour")
 		h.wantText("inspect order-1 -o refund -t acme",
 			"is redelivered after its backoff, usually within an hour", "on Kafka with --brokers")
 	})
