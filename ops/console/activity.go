@@ -18,7 +18,7 @@ import (
 // workers set audit.Config.IncludeDetails.
 
 const (
-	maxActivityEntries      = 2000            // bounds the cost of a read
+	maxActivityEntries      = 2000            // limits the cost of reading the audit trail
 	activityTimeout         = 3 * time.Second // limits how long a slow audit trail can delay the overview
 	maxOverviewActivityRows = 6
 	maxActivityRows         = 50
@@ -34,11 +34,11 @@ type recentOutcomesCache struct {
 type recentOutcomesSnapshot struct {
 	At              time.Time
 	Err             error
-	TruncatedBefore time.Time     // Earlier outcomes were not read. Zero means that the whole day was read.
+	TruncatedBefore time.Time     // Outcomes before this time were not read. It is zero if the whole day was read.
 	entries         []audit.Entry // entries within Config.Scope, oldest first
 }
 
-// loadRecentOutcomes returns the cached snapshot, reloading it first if its timestamp is earlier than fresh.
+// loadRecentOutcomes returns the cached snapshot, reloading it first if it was taken before the time given by fresh.
 func (c *Console) loadRecentOutcomes(ctx context.Context, fresh time.Time) recentOutcomesSnapshot {
 	c.activity.mu.Lock()
 	defer c.activity.mu.Unlock()
@@ -70,7 +70,8 @@ type activityPage struct {
 	OnlyHashes     bool // No entry has a key, because the workers do not set IncludeDetails.
 }
 
-// An activityRow shows an operation's latest outcome. A missing key or labels are filled in from earlier outcomes.
+// An activityRow shows an operation's latest outcome. If that audit entry lacks the key or labels, they are copied from
+// the operation's earlier entries.
 type activityRow struct {
 	audit.Entry
 	Badge         badge

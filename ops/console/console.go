@@ -128,7 +128,7 @@ type Console struct {
 	reports    boundedCache[actionReport]
 	proposals  boundedCache[approvalProposal] // indexed by key hash or by a dead letter's proposalID
 
-	decideMu sync.Mutex   // serializes decisions, so that an operator who loses a race can be told who won
+	decideMu sync.Mutex   // serializes decisions, so that a conflict can name the operator who decided first
 	closeMu  sync.RWMutex // read-locked by each request, so that Close can wait for requests to finish
 	closed   bool
 }

@@ -48,7 +48,7 @@ func (c *Console) showDeadLetters(ctx context.Context, req authorizedRequest) (p
 			queueDepthResult: state, ByReason: map[string][]deadLetter{}, HeldBy: dlq.heldBy, HeldUntil: dlq.heldUntil,
 			FIFO: dlq.batch != nil && dlq.batch.FIFO,
 		}
-		if dlq.batch != nil || state.Name == p.EmptyQueue { // Otherwise the last poll is out of date.
+		if dlq.batch != nil || state.Name == p.EmptyQueue { // The notice is stale once the batch is released.
 			q.UnreadNotice = dlq.unreadNotice
 		}
 		for _, l := range dlq.deadLetters {

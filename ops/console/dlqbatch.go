@@ -59,7 +59,7 @@ func (l deadLetter) IsSafeToRedrive() bool {
 }
 
 // DeadLetterReason returns the reason code as it appears in logs and on the command line. The code is truncated because
-// a producer can forge it.
+// a producer could forge an arbitrarily long one.
 func (l deadLetter) DeadLetterReason() string {
 	if l.WasMovedBySQS() {
 		return "Moved by SQS"

@@ -64,7 +64,7 @@ func (c *Console) endpoints() []endpoint {
 	}
 }
 
-// An authorizedRequest is an HTTP request that has passed all checks.
+// An authorizedRequest is an HTTP request that has passed the authentication and permission checks.
 type authorizedRequest struct {
 	User
 	form url.Values

@@ -58,7 +58,7 @@ func (c *Console) previewOperationRedrive(ctx context.Context, req authorizedReq
 }
 
 // mayBelongTo reports whether the dead letter matches key. A dead letter without an operation name matches on tenant
-// and ID alone, and its preview shows a warning about that.
+// and ID alone, and its preview warns that the name is missing.
 func (l deadLetter) mayBelongTo(key store.Key) bool {
 	if l.LacksOperationName() {
 		key.Operation = ""
@@ -96,7 +96,8 @@ func (c *Console) planRedrive(req authorizedRequest, dlq *receivedDLQBatch) (act
 	return f, err
 }
 
-// addRedriveToForm adds a plain redrive, a proposal, or the approval of another operator's proposal.
+// addRedriveToForm adds a row for the dead letter. Confirming the row redrives the message or, if approval is
+// required, either proposes the redrive or approves another operator's proposal.
 func (c *Console) addRedriveToForm(f *actionConfirmationForm, user User, dlq *receivedDLQBatch, l deadLetter) {
 	row := plannedRowAction{RowID: l.RowID, Before: l.Record, Consequence: l.Explanation}
 	row.execute = func(ctx context.Context, by triage.Actor) rowActionResult { return c.redriveOne(ctx, dlq, l, by) }

@@ -54,7 +54,7 @@ func (c *Console) search(ctx context.Context, req authorizedRequest) (pageRespon
 		}
 	}
 	// Also search the overview's cached lists: unknown outcomes, other records that need attention, and unsent outbox
-	// messages. Each list has its own error.
+	// messages.
 	listed := c.poller.cachedOrFreshSnapshot(ctx)
 	s.addMatches(listed.waiting, func(k dedupe.Key) bool {
 		return k.ID == s.Query || k.Hash() == cmp.Or(hash, s.Query)
