@@ -113,7 +113,8 @@ type Route struct {
 	DrainTimeout time.Duration // caps how long shutdown waits for lookups, as it does for handlers
 	// CallOperation is the operation's name if its handler is a consumer.Call, which makes one provider request and
 	// does nothing afterward. If a lookup finds that request, the reconciler can complete the record immediately.
-	// Knowing that a Call claimed the record is not enough, because a later deploy may have added work to the handler.
+	// The handler kind stored in the record is no substitute, because a later deploy may have added work to the
+	// handler.
 	CallOperation string
 }
 
@@ -156,8 +157,8 @@ func (eng *Engine) List(ctx context.Context, q store.Query) (store.Page, error) 
 	}
 	if q.Attention && !q.Unknown {
 		// This query lists the records that need an operator. A record whose provider is down enters the attention
-		// index immediately, but is not due for hours, so exclude it until then. The margin allows for a writer whose
-		// clock runs fast.
+		// index immediately but does not need an operator for hours, so filter by due time. Adding MaxClockSkew covers
+		// due times written by a worker whose clock runs fast.
 		q.DueBy = eng.LaterNow().Add(eng.Rules().MaxClockSkew)
 	}
 	found, err := list(httpretryguard.WithoutGuard(ctx), q)
@@ -209,7 +210,7 @@ type Timeouts struct {
 func (v Timeouts) WithDefaults(lease time.Duration) Timeouts {
 	const usualLeaseInSeconds = 60
 	short := min(lease, usualLeaseInSeconds*time.Second)
-	wait := func(usual time.Duration) time.Duration { // Counting in seconds keeps the product from overflowing.
+	wait := func(usual time.Duration) time.Duration { // Counting in seconds avoids an integer overflow.
 		return time.Duration(usual.Seconds()) * short / usualLeaseInSeconds
 	}
 
@@ -219,8 +220,8 @@ func (v Timeouts) WithDefaults(lease time.Duration) Timeouts {
 	v.StopTimeout = cmp.Or(v.StopTimeout, min(lease, 5*time.Second))
 	v.MiddlewareTimeout = cmp.Or(v.MiddlewareTimeout, min(lease, 10*time.Second))
 	v.UnknownBackoff = cmp.Or(v.UnknownBackoff, wait(30*time.Second))
-	// Scale with the square of the lease, so that in a demo the message is redelivered soon after an operator resolves
-	// it.
+	// Scale this backoff down twice, so that in a demo with a short lease a message is redelivered soon after an
+	// operator resolves its operation.
 	v.MaxUnknownBackoff = cmp.Or(v.MaxUnknownBackoff, wait(wait(time.Hour)))
 	v.RelayInterval = cmp.Or(v.RelayInterval, wait(10*time.Second))
 	v.AttentionPollInterval = cmp.Or(v.AttentionPollInterval, wait(time.Minute))

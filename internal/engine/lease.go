@@ -172,7 +172,7 @@ func (h *leaseHeartbeat) run() {
 	interval := h.op.engine.cfg.RenewInterval
 	for {
 		began := time.Now()
-		// A step cannot return while a renewal is in flight, so the renewal must not run past the Lambda deadline.
+		// On Lambda, end the renewal by the invocation's deadline, because a step cannot return during a renewal.
 		err := h.op.renewLease(ctx, detachedctx.CapToHardDeadline(ctx, h.capToLease(interval)))
 		if errors.Is(err, sentinel.ErrLeaseLost) {
 			h.interruptHandler(sentinel.ErrLeaseLost)

@@ -207,8 +207,8 @@ func JSONResult(v any) (res store.Result) {
 // AmendResult adds to the result that is stored if the handler succeeds. Package outbox is built on it.
 //
 // It calls edit immediately with the claimed record and the additions made so far. edit may set OutboxMessages. Because
-// edit runs under a lock, it must not call Step, AmendResult, CompleteInTx or OnTxRejected. If the addition could be
-// lost, for example when made inside a step, AmendResult returns an error without calling edit.
+// edit runs under a lock, it must not call Step, AmendResult, CompleteInTx or OnTxRejected. AmendResult returns an
+// error without calling edit if the addition could be lost, for example inside a step, which a retry may skip.
 func (op *Operation) AmendResult(edit func(rec store.Record, additions *store.Result)) error {
 	op.mu.Lock()
 	defer op.mu.Unlock()
