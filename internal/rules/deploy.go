@@ -8,8 +8,8 @@ import (
 )
 
 // This file contains the rules for taking over another worker's operation. The other worker may have run a different
-// version of the program, with a different recovery or handler. It may also use a different provider and belong to a
-// different reconcile group (a set of workers that may look up each other's outcomes).
+// version of the program, with a different recovery strategy or handler. It may also use a different provider and
+// belong to a different reconcile group (a set of workers that may look up each other's outcomes).
 //
 // The rules detect such differences from two fields of the record, Recovery and Downstream.KeyExpiresAt. The latter is
 // the time when the provider may forget the idempotency key (the downstream key). It is set only if a rerun relies on
@@ -44,23 +44,23 @@ func reliesOnDownstreamKey(rec *store.Record) bool {
 // the provider still remembers it.
 func PreventsRepeat(rec *store.Record) bool {
 	if rec.State == store.StateInProgress {
-		// Only the Rerun mode retries an interrupted step, and only AtLeastOnce does so without relying on the key.
+		// Only AtLeastOnce can duplicate an interrupted step. Its records have mode Rerun and no key expiry.
 		return rec.Recovery.Mode != store.Rerun || !rec.Downstream.KeyExpiresAt.IsZero()
 	}
 	return rec.State == store.StateRetryable && reliesOnDownstreamKey(rec)
 }
 
-// checkProviderWillDedupe returns the reason why the provider might not recognize this claim's request as a duplicate:
-// either it may have forgotten the key, or the new worker's recovery no longer assumes that it honors keys. It returns
-// the zero value if the request is protected by the key or needs no protection.
+// checkProviderWillDedupe returns the reason why the provider might not recognize a retry as a duplicate: either the
+// provider may have forgotten the downstream key, or this worker is not configured to expect deduplication. It returns
+// the zero value if the provider will deduplicate the retry or does not need to.
 func (m *stateMachine) checkProviderWillDedupe(rec *store.Record, e Claim) codedReason {
-	// A recovery may rely on keys for some steps and on lookups for others. A step's key helps only if the record shows
-	// which step was interrupted. Otherwise the new handler might start with a different step that no key protects.
+	// The provider may deduplicate only some of a handler's steps. Count on deduplication only if the record shows
+	// which step was interrupted, because the new handler could otherwise begin with a step that is not deduplicated.
 	stepReliesOnKey := e.StepReliesOnKey && interruptedStepIndex(rec) >= 0
 	switch {
 	case m.downstreamKeyExpired(rec.MayHaveUnrecordedEffect()):
 		return codedReason{store.ReasonKeyExpired, reasonKeyExpired}
-	// The earlier attempt relied on its key, but this worker has no key TTL, either in general or for that step.
+	// A retry is safe only if the provider deduplicates it, but this worker is not configured to assume that it will.
 	case reliesOnDownstreamKey(rec) && m.DownstreamKeyTTL <= 0 && !stepReliesOnKey:
 		return codedReason{store.ReasonKeyNotReliedOn, reasonKeyNotReliedOn}
 	}
@@ -101,11 +101,11 @@ func (m *stateMachine) deferToOtherWorkerVersion(next *store.Record, why codedRe
 }
 
 // CanReconcile reports whether a reconciler in the given group may resolve the record's interrupted step. reliesOnKey
-// indicates that the reconciler relies on the step's idempotency key instead of a lookup.
+// is true if the reconciler would skip the lookup and count on the provider to deduplicate a retry.
 //
 // The group must match because another group's lookup function may query a different provider and find nothing there.
-// The kind of recovery must match too: a provider does not deduplicate by a key that was sent only as a searchable
-// reference, and a lookup may not find a key that was sent only as an idempotency key.
+// The recovery strategy must match because it determines how the downstream key was sent. A provider does not
+// deduplicate by a searchable reference, and may not support searching by idempotency key.
 func CanReconcile(rec *store.Record, group string, reliesOnKey bool) bool {
 	recordReliesOnKey := !rec.Downstream.KeyExpiresAt.IsZero()
 	return rec.Recovery.ReconcileGroup == group && recordReliesOnKey == reliesOnKey
@@ -127,9 +127,8 @@ func IsCall(rec *store.Record) bool {
 // WasJobHandlerRejected reports whether the last claim was rejected because its handler is a Job.
 func WasJobHandlerRejected(rec *store.Record) bool { return rec.ReasonCode == store.ReasonJobOverSteps }
 
-// WasPlainHandlerRejected reports whether the last claim was rejected because its handler may lack the steps
-// that were started.
-// [ActionAllowRetry] lets such a handler run.
+// WasPlainHandlerRejected reports whether the last claim was rejected because the new handler might not contain the
+// steps that an earlier attempt started. An operator can let the handler run with [ActionAllowRetry].
 func WasPlainHandlerRejected(rec *store.Record) bool {
 	return rec.ReasonCode == store.ReasonStepsNotVouchedFor
 }
@@ -150,7 +149,7 @@ func (m *stateMachine) downstreamKeyExpired(mayHaveEffect bool) bool {
 }
 
 // downstreamKeyExpiry returns the time when the provider may forget a key that it first saw at t. It returns the zero
-// time if the caller does not rely on keys.
+// time if DownstreamKeyTTL is not set.
 func (m *stateMachine) downstreamKeyExpiry(t time.Time) time.Time {
 	if m.DownstreamKeyTTL <= 0 || t.IsZero() {
 		return time.Time{}
@@ -158,8 +157,8 @@ func (m *stateMachine) downstreamKeyExpiry(t time.Time) time.Time {
 	return t.Add(m.DownstreamKeyTTL).Truncate(time.Millisecond)
 }
 
-// stepKeyExpiry returns the time when the provider may forget the key of a step that starts now, or the zero time if
-// the step uses a lookup. It is needed for recoveries that rely on keys for some steps and on lookups for others.
+// stepKeyExpiry returns the time when the provider may forget the downstream key of a step that starts now. It returns
+// the zero time if the step is recovered by looking up its outcome rather than by resending the request.
 func (m *stateMachine) stepKeyExpiry(e StartStep) time.Time {
 	if e.KeyTTL <= 0 {
 		return time.Time{}

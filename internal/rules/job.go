@@ -14,7 +14,7 @@ import (
 //
 // Recovery.Mode is not enough to identify such a job, because SameKey also uses Rerun and every claim overwrites the
 // mode. Instead, the first claim sets Recovery.RepeatableJob, and a claim with any other kind of handler or recovery
-// clears it permanently.
+// strategy clears it permanently.
 
 // isRepeatableJob reports whether the claim is for a consumer.Job under AtLeastOnce. SameKey has the same Mode, but it
 // requires side effects to be inside dedupe.Step, so its HandlerKind is never HandlerPlain.
@@ -42,7 +42,7 @@ func (r Rules) hasAttemptsLeft(rec *store.Record) bool {
 // called when the record is claimed by anything other than a repeatable job.
 func applyPaymentRules(next *store.Record) {
 	if next.IsRepeatableJob() {
-		clearOutage(next) // A job's outage is not in the attention index, so let the next failure start a new one.
+		clearOutage(next) // Jobs don't schedule outage alerts. Reset the timer so that the next failure does.
 	}
 	next.Recovery.RepeatableJob = false
 }
@@ -51,8 +51,8 @@ func applyPaymentRules(next *store.Record) {
 // is still in the queue or the dead-letter queue, so the record is not needed as a reminder. It is called for every
 // write.
 //
-// The exception is a job whose outcome has ever been unknown. Its handler asked for an operator, so it needs attention
-// until it finishes.
+// The exception is a job whose outcome has ever been unknown. By reporting an unknown outcome, the handler asked for an
+// operator's help, so the record stays in the index until the job finishes.
 func (m *stateMachine) unlistJob(next *store.Record) {
 	wasUnknown := next.Attention.Reasons&store.AttentionUnknown != 0
 	switch {

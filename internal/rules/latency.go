@@ -17,12 +17,12 @@ import (
 
 const rejectTooEarly = "the last request may still take effect, so an empty search result is not conclusive"
 
-// maxAlertDelay keeps a mistyped maxLatency from hiding a record from operators.
+// maxAlertDelay caps how long an alert is postponed, in case maxLatency was set far too high by mistake.
 const maxAlertDelay = 24 * time.Hour
 
 // SearchableAt returns the time after which the record's last request will be visible in the provider's search results.
-// It returns the zero time if the recovery has no maxLatency or there is no unanswered request. A retryable record
-// never has one, because under Lookup and Void an unanswered request makes the record unknown.
+// It returns the zero time if no maxLatency is configured or no request is unanswered. Retryable records always yield
+// the zero time, because under Lookup and Void an unanswered request would have made the record unknown.
 func (r Rules) SearchableAt(rec *store.Record) time.Time {
 	inStep := rec.State == store.StateInProgress && hasStartedStep(rec)
 	unanswered := inStep || rec.State == store.StateUnknown || IsTerminatedEarly(rec)
@@ -76,8 +76,8 @@ func (m *stateMachine) rejectUntilSearchable() Decision {
 	return d
 }
 
-// rulesOutEffectTooEarly reports whether e is an operator's decision that would rule out a side effect before a search
-// at the provider can confirm that there was none.
+// rulesOutEffectTooEarly reports whether an operator is declaring that a request had no side effect while it is still
+// too early to verify that with the provider.
 func (m *stateMachine) rulesOutEffectTooEarly(e Resolve) bool {
 	deniesEffect := e.To == store.StateTerminated || e.To == store.StateRetryable && !e.StepTookEffect
 	return e.Operator != "" && deniesEffect && (e.OnlyStops || m.IsTooEarlyToSearch(m.rec, m.now))
@@ -97,8 +97,8 @@ func (m *stateMachine) terminateEarly(e Resolve) Decision {
 	return m.decideWrite(next, outcome.Applied)
 }
 
-// confirmsTermination reports whether e is an operator's resolution of the outcome that an early termination left
-// unknown.
+// confirmsTermination reports whether, in e, an operator supplies the missing outcome of an operation that was
+// terminated while its last request could still take effect.
 func confirmsTermination(rec *store.Record, e Resolve) bool {
 	return IsTerminatedEarly(rec) && e.Operator != "" && (e.To == store.StateTerminated || e.StepTookEffect)
 }
@@ -115,8 +115,8 @@ func (m *stateMachine) confirmTermination(e Resolve) Decision {
 	return m.decideWrite(m.clearDoubtOfTerminated(next), outcome.Applied)
 }
 
-// clearDoubtOfTerminated turns an early termination into an ordinary one. It moves EndedAt to the current time, because
-// an export covering the original time would have skipped the record as unfinished.
+// clearDoubtOfTerminated records that the outcome of a terminated operation is now known. It sets EndedAt to the
+// current time so that a later export includes the record, which earlier exports skipped as unfinished.
 func (m *stateMachine) clearDoubtOfTerminated(next *store.Record) *store.Record {
 	resetInterruptedStep(next)
 	next.EndedAt = m.laterNow

@@ -59,7 +59,7 @@ func (m *stateMachine) scheduleOutageAttention(next *store.Record) {
 	case IsLongOutage(next, m.now):
 		next.Attention.Reasons |= store.AttentionUnavailable
 		next.Attention.At = due
-	// Don't set a future time on a record that already needs attention, because that would hide it until then.
+	// Schedule the alert only if the record is not flagged yet. A future Attention.At would hide an existing flag.
 	case next.Attention.Reasons == 0:
 		next.Attention.At = due
 	}

@@ -29,7 +29,7 @@ func (m *stateMachine) applyOperatorOverride(e OperatorOverride) Decision {
 		return m.allowRetry(e)
 	case e.Action == ActionCorrectResult:
 		return m.correctResult(e)
-	case e.Action == ActionDropMessages && m.rec.HasUnsentMessages(): // They were sent manually or are unwanted.
+	case e.Action == ActionDropMessages && m.rec.HasUnsentMessages():
 		return m.decideWrite(m.markOutboxDrained(cloneRecord(m.rec)), outcome.Applied)
 	case e.Action == ActionDropMessages:
 		return m.reject("the record has no unsent messages")
@@ -37,7 +37,8 @@ func (m *stateMachine) applyOperatorOverride(e OperatorOverride) Decision {
 	return m.reject("there is no such action")
 }
 
-// stampDecidedAt timestamps an operator's write, so that a bulk decision based on an earlier listing cannot undo it.
+// stampDecidedAt records when an operator changed the record, so that a bulk command working from an older list of
+// records cannot undo the change.
 func (m *stateMachine) stampDecidedAt(operator string, d Decision) Decision {
 	if d.Write && operator != "" {
 		d.Next.DecidedAt = m.laterNow
@@ -69,10 +70,10 @@ func (m *stateMachine) correctResult(e OperatorOverride) Decision {
 	return m.decideWrite(m.toCompleted(next, e.Result), outcome.Applied)
 }
 
-// MaxLostKeyRotations is the maximum number of times that a record lost in a restore is assumed to have rotated its
-// downstream keys. If an operator reimports the operation and allows a retry, the retry skips that many keys so that
-// the provider does not replay an old response. A higher value would force "claimonce compare", which matches a
-// provider's statement against the records, to derive many more keys.
+// MaxLostKeyRotations is how many downstream keys are skipped when an operator allows a retry of an imported operation.
+// The import may replace a record that was lost in a database restore. That record may have used several keys, and the
+// provider would replay its old response for any of them. The value is small because "claimonce compare" must derive
+// every skipped key to match a provider's statement against the records.
 const MaxLostKeyRotations = 4
 
 // allowRetry gives the operation a fresh set of attempts. It replaces the owner token with e.NewOwner, which no worker
@@ -88,16 +89,15 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 	clearOutage(next)
 	// The record is failed or terminated, and none of its steps has completed.
 	if m.rec.Terminal() && !m.rec.Partial() && !IsTerminatedEarly(m.rec) {
-		dropAllSteps(next) // No step took effect, and keeping them would only replay their declines.
+		dropAllSteps(next) // Otherwise the retry would get the stored declines instead of calling the provider.
 	}
 	// In both of these states the outcome of the last attempt is unknown (an in-progress record gets here only if its
 	// lease has expired), so the record needs attention until the operation finishes.
 	if m.rec.State == store.StateUnknown || m.rec.State == store.StateInProgress {
 		next.Attention.Reasons |= store.AttentionUnknown
 	}
-	// Unless all side effects are known, set UnknownEffect so that a later decline cannot move the record to
-	// StateFailed, which guarantees that nothing happened. UnknownEffectResolved means that the operator found no side
-	// effect, but a request may still be in flight.
+	// If an earlier attempt may still take effect, set UnknownEffect even though the operator found nothing. This keeps
+	// a later decline from moving the record to StateFailed, which guarantees that nothing happened.
 	if effectsAreKnown(m.rec) {
 		rotateDownstreamKeys(next)
 	} else {
@@ -118,8 +118,8 @@ func (m *stateMachine) allowRetry(e OperatorOverride) Decision {
 
 // effectsAreKnown reports whether the record rules out any side effect beyond its completed steps.
 func effectsAreKnown(rec *store.Record) bool {
-	// UnknownEffect is cleared when a record becomes terminal, unless it is terminated early. If a job was terminated
-	// after a possible side effect, that is recorded in the reason code instead, which EndedInDoubt checks.
+	// A terminal record can have an unconfirmed side effect in two cases: a job was terminated after an attempt that
+	// may have taken effect, or an operator terminated the operation before its last request could be checked.
 	if rec.Terminal() {
 		return !EndedInDoubt(rec) && !IsTerminatedEarly(rec)
 	}

@@ -26,9 +26,8 @@ const (
 	StatePartial    State = "partial"
 )
 
-// StateOf derives the user-facing state of rec. It does not depend on any configuration, so all tools report the same
-// state. Because expiry does depend on configuration, the caller must pass an expired record as an absent one, which is
-// how the engine's Load returns it.
+// StateOf derives the user-facing state of rec. It uses no configuration, so all tools report the same state. It does
+// not check for expiry: the caller must replace an expired record with an absent one, as the engine's Load does.
 func StateOf(rec *store.Record, now time.Time) State {
 	switch rec.State {
 	case store.StateAbsent:
@@ -49,7 +48,7 @@ func StateAsWritten(rec *store.Record) State { return StateOf(rec, rec.Lease.Loc
 
 func stateOfClaimed(rec *store.Record, now time.Time) State {
 	switch {
-	case rec.HasUnknownOutcome(): // An earlier attempt has an unknown outcome. The current step does not count.
+	case rec.HasUnknownOutcome(): // This refers to an earlier attempt, not to the step that is running now.
 		return StateUnknown
 	case !now.After(rec.Lease.LockedUntil):
 		return StateInProgress

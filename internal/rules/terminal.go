@@ -37,10 +37,10 @@ func finalizeStepsOnCompletion(next *store.Record) {
 	}
 }
 
-// LastStepDeclined reports whether the handler succeeded even though the last step that ran was declined. Monitoring
-// counts such operations because no fallback step made up for the decline.
+// LastStepDeclined reports whether the handler succeeded even though the last step that ran was declined. Such
+// operations are monitored because they look successful although no fallback step followed the decline.
 func LastStepDeclined(rec *store.Record) bool {
-	if rec.State != store.StateCompleted || rec.EndedBy != "" { // Manual resolution confirms the side effect.
+	if rec.State != store.StateCompleted || rec.EndedBy != "" { // An operator's completion overrides a decline.
 		return false
 	}
 	for _, step := range slices.Backward(rec.Steps) {
