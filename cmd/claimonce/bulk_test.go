@@ -141,7 +141,7 @@ func TestBulkDecisionSkipsRecordChangedDuringPrompt(t *testing.T) {
 		b.interactive = true
 		b.in = confirmAfter(func() { b.run("terminate o1 --reason cheque --yes") })
 		out := b.exec("allow-retry --apply"+b.listFlags("failed", "o1"), exitRejected)
-		wantTexts(t, out, "skipped tenant acme, operation refund, key o1: it has changed since the preview")
+		wantTexts(t, out, "skipped tenant acme, operation refund, key o1: the record has changed since the preview")
 		b.wantState(keyOf("o1"), store.StateTerminated)
 	})
 }

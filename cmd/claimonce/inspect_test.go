@@ -47,7 +47,7 @@ func TestOperationBeingRetriedDoesNotNeedAttention(t *testing.T) {
 		h.wantText(inspect, "a duplicate or a redrive runs it again", "Unless its message was just redriven")
 		h.seed("order-1", false, errors.New("still down"))
 		h.wantText(list, underWay)
-		h.wantText(inspect, "It will run again when its message arrives", "don't do the work by hand")
+		h.wantText(inspect, "The operation will run again when its message arrives", "don't do the work by hand")
 		_, err := dedupetest.Do(t.Context(), h.dedupeClient(dedupe.Config{}), keyOf("order-1"), []byte("1"),
 			func(context.Context, *dedupe.Operation) (int, error) {
 				h.wantText(list, underWay)

@@ -287,11 +287,11 @@ func TestRedriveSkipsDeadLettersFromOtherProgramsByDefault(t *testing.T) {
 		h.produceDeadLetter(client, "order-1", deadletter.MalformedBody)
 		redrive := "redrive " + onKafka + brokers
 		onlyOurs := " --invalid --only " + deadletter.MalformedBody
-		wantTexts(t, h.exec(redrive+" --yes", exitRejected), "0 to redrive", "another program wrote it", onlyOurs)
+		wantTexts(t, h.exec(redrive+" --yes", exitRejected), "0 to redrive", "another program wrote this", onlyOurs)
 		h.exec(redrive+onlyOurs+" --yes", 0)
 		h.wantRedriven(client, "order-1")
 
-		h.wantText(redrive+" --invalid --yes", "redrive!", "another program wrote it")
+		h.wantText(redrive+" --invalid --yes", "redrive!", "another program wrote this")
 		h.wantRedriven(client, "old")
 	})
 }

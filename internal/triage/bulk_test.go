@@ -170,7 +170,7 @@ func TestReapplyingKeyListSkipsOperationsAlreadyRetried(t *testing.T) {
 			fresh := listOf(state, "x")
 
 			b.wantSkipped(list, retryAll, "the list may be outdated")
-			wantBulk(t, b.apply(plan), "[] [x: it has changed since the preview]")
+			wantBulk(t, b.apply(plan), "[] [x: the record has changed since the preview]")
 			if _, err := b.DecideBulk(t.Context(), done, triage.RateAndProgressOptions{}); !errors.Is(err,
 				triage.ErrIncompleteDecision) {
 				t.Errorf("%s: reusing a result as a plan: got %v, want %v", state, err, triage.ErrIncompleteDecision)
@@ -246,7 +246,7 @@ func TestBulkSkipsARecordThatChangesOrExpiresAfterThePreview(t *testing.T) {
 		b.pay("paid")
 		plan := b.preview(listOf(dedupe.StateFailed, "a", "b", "paid"), retryAll)
 		b.force("a", triage.ActionTerminate)
-		wantBulk(t, b.apply(plan), "[b] [paid: its state is completed, not failed a: it has changed since the preview]")
+		wantBulk(t, b.apply(plan), "[b] [paid: its state is completed, not failed a: the record has changed since the preview]")
 
 		plan = b.preview(listOf(dedupe.StateFailed, "old"), retryAll)
 		time.Sleep(2 * rules.DefaultWindow)

@@ -13,7 +13,7 @@ import (
 // recoveries have no maxLatency, so the tools can only show a warning.
 
 // MayStillPayWarning is shown for an operation that is terminated while a search could still miss its last request.
-const MayStillPayWarning = "It may still pay, or may have paid, so don't pay it by hand or send a correction."
+const MayStillPayWarning = "The operation may still pay or may have paid, so don't pay by hand or send a correction."
 
 const consequenceStopped = "No further attempt runs. It needs attention until you record its last request's outcome."
 
@@ -32,7 +32,7 @@ func (c *Client) isTooEarlyToSearch(rec store.Record) bool {
 func (c *Client) DescribeSearchTime(rec store.Record) string {
 	switch at := c.SearchableAt(rec); {
 	case c.isTooEarlyToSearch(rec):
-		return "The provider may not show its last request until " + formatTime(at) + ", so search after that time."
+		return "The provider may not show the operation's last request until " + formatTime(at) + ", so search after that time."
 	case !at.IsZero():
 		return "Trust an empty search result only if you ran the search after " + formatTime(at) + "."
 	case !hasUnknownLatency(rec):
@@ -82,13 +82,13 @@ func (c *Client) fitAdviceToSearchTime(a *OperatorAdvice, rec store.Record) {
 	a.addText("Until then, nobody can allow a retry.")
 	a.Suggestions = slices.DeleteFunc(a.Suggestions, func(s SuggestedAction) bool { return s.Action != ActionResolve })
 	if !rec.Terminal() {
-		a.addSuggestedAction(ActionTerminate, "It must stop now, although it may still pay", consequenceStopped)
+		a.addSuggestedAction(ActionTerminate, "The operation must stop now, although it may still pay", consequenceStopped)
 	}
 }
 
 func (a *OperatorAdvice) explainTerminatedEarly(rec store.Record) {
 	a.addText("An operator terminated it before anybody could know whether "+describeEffectInDoubt(rec)+" took effect.",
-		describePartialCompletion(rec), MayStillPayWarning, "No lookup runs for it, so it waits for an operator.")
+		describePartialCompletion(rec), MayStillPayWarning, "No lookup will run, so an operator must resolve it.")
 	a.adviseProviderCheck(rec)
 }
 

@@ -17,5 +17,5 @@ func (a *OperatorAdvice) explainRejectedStep(rec store.Record) {
 		a.addText("A request under a new key must leave out the completed steps, or it repeats them.")
 	}
 	a.suggestRedrive(rec)
-	a.addSuggestedAction(ActionTerminate, "No handler can finish it", consequenceTerminated)
+	a.addSuggestedAction(ActionTerminate, "No handler can finish the operation", consequenceTerminated)
 }

@@ -85,7 +85,7 @@ func TestListStateFilterMatchesDisplayedState(t *testing.T) {
 		if _, _, err := b.List(t.Context(), triage.RecordFilter{State: dedupe.StateNotSeen}); err == nil {
 			t.Error("listing not_seen: got no error")
 		}
-		const retried = "It will run again when its message arrives, so don't do the work by hand."
+		const retried = "The operation will run again when its message arrives, so don't do the work by hand."
 		if text := b.Advise(b.load("retried")).Text; !slices.Contains(text, retried) {
 			t.Errorf("got advice %q, want it to say that the operation will be retried", text)
 		}

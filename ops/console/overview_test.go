@@ -212,7 +212,7 @@ func TestUnsentMessagesAppearOnceTheRelayIsLate(t *testing.T) {
 		wantUntouched(t, w)
 		w.OpenPage(
 			operation("order-17"),
-		).WantHTML("A relay").Click("You sent them by hand").WantHTML("drops its unsent messages")
+		).WantHTML("A relay").Click("You sent the messages by hand").WantHTML("drops its unsent messages")
 		w.EditRecord("order-17", func(r *store.Record) {
 			r.Outbox.SentAt, r.Attention.At = time.Now(), time.Time{}
 		})
