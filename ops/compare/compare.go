@@ -27,7 +27,7 @@ var ErrInconclusive = errors.New("compare: the comparison is inconclusive")
 // An inconclusiveError lists what a comparison could not check. It matches [ErrInconclusive].
 type inconclusiveError struct {
 	gaps         []string
-	unclassified bool // whether any gap requires the caller to classify statement lines
+	unclassified bool // whether the caller needs to classify some statement lines
 }
 
 func (e *inconclusiveError) Error() string {
@@ -54,7 +54,7 @@ type Statement struct {
 	// Steps lists the steps that call the statement's providers. Only these steps can be reported as missing. Set it if
 	// the handler also has other steps. "pay" covers every loop iteration "pay/<id>".
 	//
-	// The default is every step that matches a line, or all steps if none does.
+	// The default is the steps that appear in the statement, or all steps if none appears.
 	Steps []string
 	// From (inclusive) and To (exclusive) bound the period for which Lines is complete. Only steps in that period can
 	// be reported as missing. If either is zero, Run estimates the period from the matched records and returns
@@ -105,7 +105,7 @@ type Discrepancy struct {
 	Kind  DiscrepancyKind
 	Key   dedupe.Key // zero for NoRecord
 	Step  string
-	Lines []StatementLine // one line per payment; for Returned, the declined and returned lines
+	Lines []StatementLine // one line per payment, or the declined and returned lines if Kind is Returned
 
 	// RecordedID is the ID that the step returned. Show it only to operators who may see the operation's result.
 	RecordedID string
@@ -123,7 +123,8 @@ type Comparison struct {
 	// OutOfScope counts the lines that belong to another operation or tenant. They are not compared.
 	OutOfScope map[Scope]int
 	// UnrelatedLines are the lines with neither a downstream key nor a known ID, such as fees and manual payments. If a
-	// file has no references, or most of its payments have no key, such lines are reported as discrepancies instead.
+	// file has no references, or most of its payments have no downstream key, such a line could be a duplicate payment
+	// and is reported as a discrepancy instead.
 	UnrelatedLines []StatementLine
 	// RepeatedLines counts the lines that repeat the ID of an earlier line for the same step. Such lines are treated as
 	// the same payment.
@@ -135,12 +136,14 @@ type Comparison struct {
 	Steps    []string
 	From, To time.Time
 	// Unchecked counts the steps that took effect and have no statement line but are too recent to be reported as
-	// missing. If the narrowed period is empty, it includes older steps too.
+	// missing. If From and To are zero, no period was checked, so the count includes older steps too.
 	Unchecked int
 
-	Scanned  int // records scanned, across all operations
-	InScope  int // records in the scope
-	Imported int // imported records in the scope; they have no steps, so lines for loop steps count as NoRecord
+	Scanned int // records scanned, across all operations
+	InScope int // records in the scope
+	// Imported counts the imported records in the scope. These records don't list their steps, so any payments that
+	// they made in a loop ("pay/<id>") are reported as NoRecord.
+	Imported int
 }
 
 // Run checks a provider's statement against the records without modifying them. It matches each line to a step by its

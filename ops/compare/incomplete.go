@@ -106,7 +106,7 @@ func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) erro
 			}
 		}
 	}
-	// Two steps may compete for one line, so the caller compares deferredSteps last, in a fixed order.
+	// Two steps may match the same line, so defer these steps until finish can compare them in a deterministic order.
 	for _, v := range c.incomplete {
 		c.deferredSteps = append(c.deferredSteps, v.effects...)
 	}

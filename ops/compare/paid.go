@@ -89,7 +89,8 @@ func FindPaid(ops []RequestedOperation, lines []StatementLine) (PaymentReport, e
 	for i, op := range ops {
 		p.classifyOperation(op, booked[i], idx)
 	}
-	// A line without a key is unrelated only if its statement file shows keys at all. Otherwise it may be our payment.
+	// Treat a line without a downstream key as unrelated only if other lines in its file have keys. If the file omits
+	// keys altogether, the line may be one of our payments.
 	withKeys := idx.filesWithKeys()
 	unexplained, foreign := idx.unmatchedLines(func(l StatementLine) bool { return withKeys[l.File] })
 	p.Discrepancies = append(p.Discrepancies, unexplained...)
@@ -129,7 +130,7 @@ func (p *PaymentReport) classifyOperation(op RequestedOperation, booked [][]line
 		}
 	}
 	switch {
-	case returned: // Only the provider knows whether all of the money was returned.
+	case returned: // Neither paid nor unpaid: only the provider knows whether the full amount was returned.
 	case slices.ContainsFunc(partial.BookedSteps, op.isCompensation):
 		p.Compensated = append(p.Compensated, partial)
 	case len(partial.UnbookedSteps) == 0:

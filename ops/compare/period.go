@@ -56,7 +56,7 @@ func (c *statementComparer) uncoveredPeriodProblems() []string {
 	case checked == 0, checked < oneDay && c.result.Unchecked > 0:
 		return []string{fmt.Sprintf("the period is too short to find every missing payment; "+
 			"use a past period longer than one day plus the max latency of %v", c.MaxLatency)}
-	// All records are newer than the period. That suggests wrong dates, unless all were imported after the fact.
+	// If every record was created after the period, the dates are probably wrong, unless the records were all imported.
 	case !c.hasRecordBeforeEnd && c.result.InScope > c.result.Imported:
 		return []string{"the period ends before the oldest record; check its dates"}
 	case c.result.Unchecked > 0 && len(c.bookedSteps) == 0:
@@ -70,10 +70,10 @@ func (c *statementComparer) uncoveredPeriodProblems() []string {
 // contain payments for those steps.
 type periodBoundaryPayments struct {
 	possibleDuplicates []string  // locations of payments that may duplicate one in an earlier statement
-	unbookedRecords    []string  // records with a completed step that has no line and that no nightly run covers
+	unbookedRecords    []string  // records whose payment is either missing or in an earlier statement
 	beforePeriod       []string  // locations of recorded payments that belong in an earlier statement
 	anyInPeriod        bool      // whether any payment belongs in this period
-	suggestedFrom      time.Time // start time that would cover all attempts of possibleDuplicates and unbookedRecords
+	suggestedFrom      time.Time // period start needed to check possibleDuplicates and unbookedRecords
 }
 
 // endedBeforePeriod reports whether all of a step's requests should have been posted before the period began.

@@ -52,14 +52,15 @@ func extractKeyTokens(text string) (keys []searchToken, likely bool) {
 			startsWord := i == 0 || offsets[i-1] < offsets[i]-1
 			longEnough := i+shortKey <= len(digits)
 			hasVariant := longEnough && strings.IndexByte("89abAB", digits[i+variant]) >= 0
-			// Tolerate a wrong variant digit at the start of a word, where a truncated key may be followed by a date.
+			// If the candidate starts a word, don't require a valid UUID variant digit. The key may have been truncated
+			// before that digit and followed by other digits, such as a date.
 			if digits[i+version] != '4' || longEnough && !hasVariant && !startsWord {
 				continue
 			}
 			var key searchToken
 			_, _ = hex.Decode(key[:], digits[i:i+keyPrefixDigits]) // cannot fail: digits contains only hex digits
 			keys = append(keys, key)
-			// A partial key in the middle of a word is often a coincidence, so it does not count as likely.
+			// A partial key in the middle of a word is often a coincidence, so don't report it as a likely key.
 			if startsWord || i+wholeKey <= len(digits) {
 				looksRandom := hasVariant && looksLikeRandomHex(digits[i:min(i+wholeKey, len(digits))])
 				looksTruncated := !longEnough && looksLikeRandomHex(digits[i:])
@@ -108,7 +109,7 @@ func looksLikeRandomHex(digits []byte) bool {
 
 // searchTokenOfKey is a faster extractKeyTokens for a well-formed key.
 func searchTokenOfKey(key string) (t searchToken) {
-	_, _ = hex.Decode(t[:], []byte(key[:8]+key[9:13]+key[14:18])) // The groups of a UUID are hexadecimal.
+	_, _ = hex.Decode(t[:], []byte(key[:8]+key[9:13]+key[14:18])) // cannot fail: these are all hex digits
 	return t
 }
 

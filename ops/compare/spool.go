@@ -40,7 +40,9 @@ func (s *diskSpillList[T]) createFile() {
 	if err != nil {
 		return
 	}
-	_ = os.Remove(file.Name()) // Unlink now so that a crash leaves no keys on disk. On Windows, close removes it.
+	// Unlink the file now so that a crash leaves no idempotency keys on disk. On Windows, where an open file can't be
+	// removed, the close method removes it instead.
+	_ = os.Remove(file.Name())
 	s.file = file
 	s.encoder = gob.NewEncoder(file)
 }

@@ -37,14 +37,14 @@ type statementIndex struct {
 	repeatedLines     int  // number of lines that distinctBookings dropped as repeats
 
 	unclassified map[int32]bool // unclassified lines that are relevant to a step
-	conflicts    []string       // pairs of lines that may be one booking or two
+	conflicts    []string       // pairs of lines that may or may not describe the same payment
 }
 
 type lineMatchFlags struct {
 	mayHaveKey        bool // At least one cell contains digits that could be a key.
 	hasKey            bool // The line's reference looks like a key or contains a known step's key.
 	matched           bool // The line belongs to a known step.
-	isRecordedBooking bool // The line is the booking recorded by the step whose key is in its reference.
+	isRecordedBooking bool // The line has a step's key and is the payment that the step recorded.
 	mentionsID        bool // The line is a payment that mentions a step's provider ID outside its own ID cell.
 }
 
@@ -74,7 +74,7 @@ func (idx *statementIndex) addToIndexes(at int32, line StatementLine) {
 	for _, key := range keys {
 		idx.byKey = append(idx.byKey, tokenLinePair{key, at})
 	}
-	// An ignored line can be found by its key, but no step has to account for it.
+	// Index an ignored line, such as a fee, only by key, and don't count it as unmatched.
 	if line.Status == LineIgnored {
 		return
 	}
@@ -123,8 +123,8 @@ func keySearchRanges() []keySearchRange {
 	return []keySearchRange{
 		{},
 		{extraIncrements: rules.MaxLostKeyRotations},
-		// Retrying a key that was imported after a restore skips past the epochs covered above. That jump counts as one
-		// increment.
+		// When an operator retries an imported operation, its key epoch jumps past MaxLostKeyRotations. Search from
+		// that epoch too, counting the jump as one of the allowed increments.
 		{firstKeyEpoch: rules.MaxLostKeyRotations + 1, extraIncrements: rules.MaxLostKeyRotations - 1},
 	}
 }
@@ -233,8 +233,8 @@ func (idx *statementIndex) markMatched(found ...int32) {
 
 // linesWithID returns the lines that contain a provider ID. Several steps may share a line that has no key, because a
 // hold and its capture often return the same ID. A line that has a key and is already matched is omitted, unless:
-//   - it is a failure whose own ID is id, or
-//   - it could be a return and is not the booking that its own step recorded.
+//   - the line is a failure with id in its ID column, or
+//   - the line could be a return, and no step recorded it as its own payment.
 func (idx *statementIndex) linesWithID(id string) []int32 {
 	if id == "" {
 		return nil
@@ -273,7 +273,7 @@ func (idx *statementIndex) linesReferencingPayments(found []int32) (lines []int3
 type stepPaymentSummary struct {
 	paid   []StatementLine // one line per booking, excluding bookings whose ID appears in a decline or return
 	failed []StatementLine // the declines and returns
-	// ambiguousDeclines are declines that are harmless only if they preceded a retry with the same key.
+	// ambiguousDeclines may refer either to an earlier attempt, which is harmless, or to the payment itself.
 	ambiguousDeclines []StatementLine
 	returned          bool // The step's payment was reversed, or may have been.
 	unclassified      bool // At least one line is unclassified, so the other fields are empty.
@@ -309,11 +309,12 @@ func (idx *statementIndex) summarizePayments(found []int32, retried bool) (o ste
 		// The failure contains a payment's ID, so it cancels that payment.
 		case slices.ContainsFunc(booked, cancels):
 			o.paid = slices.DeleteFunc(o.paid, cancels)
-		// The failure contains none of the payments' IDs, but it is either a return or a decline that cannot be
-		// attributed to a different attempt.
+		// Even without a matching ID, assume that the payment was reversed if the line is a return, or is a decline
+		// that no other attempt explains.
 		case failure.Status == LineReturned || slices.ContainsFunc(booked, mayCancel):
 			o.returned = true
-		// The step was retried, so this decline could be either the earlier attempt or a later failure of the payment.
+		// The step was retried, so the decline is ambiguous: either an earlier attempt was declined, or the payment was
+		// accepted and failed later.
 		case slices.ContainsFunc(booked, mayShareKey):
 			o.ambiguousDeclines = append(o.ambiguousDeclines, failure)
 		}
@@ -372,8 +373,8 @@ func (l StatementLine) mayBeSeparateBooking(other StatementLine) bool {
 	case l.metadata().statusCells == other.metadata().statusCells:
 		return l.digest != other.digest || l.isFromSameExport(other)
 	}
-	// The statuses differ, for example pending and settled. A booking may gain IDs when its status changes, but its
-	// existing IDs stay the same.
+	// The statuses differ, for example pending and settled. A status change can add IDs to a booking but never alters
+	// existing ones, so rows with the same number of IDs but different values may be separate bookings.
 	return l.metadata().otherIDCount == other.metadata().otherIDCount && l.idDigest != other.idDigest
 }
 
