@@ -69,8 +69,8 @@ func (c *Client) planImport(
 //
 // Import never replaces a record. If one was created after the plan was made, the result classifies the key by that
 // record. An imported record is kept for the dedupe client's retention period (Window), but for at least 29 days,
-// because workers run messages up to that age. Import does not know the workers' recovery, so the Window must also
-// cover their key TTL.
+// because workers run messages up to that age. Import does not know the workers' recovery strategy, so Window must
+// also cover the time for which the provider remembers a downstream key.
 //
 // Import first stores one audit entry per operation name. Each key then costs one write and one more audit entry.
 // Import stops at the first error, but its result is still valid. To continue, make a new plan.

@@ -10,7 +10,7 @@ import (
 
 // This file tells an operator how long to wait before trusting a search of the provider's records. With Lookup and
 // Void, that time (the search time) follows from the record's maxLatency, and package rules enforces it. The other
-// recoveries have no maxLatency, so the tools can only show a warning.
+// recovery strategies have no maxLatency, so the tools can only show a warning.
 
 // MayStillPayWarning is shown for an operation that is terminated while a search could still miss its last request.
 const MayStillPayWarning = "The operation may still pay or may have paid, so don't pay by hand or send a correction."
@@ -23,7 +23,7 @@ func (c *Client) SearchableAt(rec store.Record) time.Time {
 	return c.engine().Rules().SearchableAt(&rec)
 }
 
-// isTooEarlyToSearch reports whether it is still too early for the rules to accept a "not found" search result.
+// isTooEarlyToSearch reports whether it is still too early to trust a "not found" answer from the provider.
 func (c *Client) isTooEarlyToSearch(rec store.Record) bool {
 	return c.engine().Rules().IsTooEarlyToSearch(&rec, c.engine().Now())
 }

@@ -7,9 +7,9 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// The engine rejects a handler's success if the handler skipped a step that an earlier attempt called. The cause is
-// usually harmless, such as a canceled order, so the record does not count it as a side effect. The tools warn about it
-// instead.
+// If a handler reports success but skipped a step that an earlier attempt called, the engine rejects the result. The
+// cause is usually harmless, such as a canceled order, so no side effect is recorded. However, the handler may have
+// paid outside a step, so the CLI and the console show a warning.
 
 const (
 	rejectedSuccessFinding = "handler finished without calling a required step, and may have paid outside a step"
