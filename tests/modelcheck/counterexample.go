@@ -108,7 +108,7 @@ func (m *model) describeMove(d move, names [3]int, before, after *worldState) st
 		text += "  [" + m.recordOf(after).String() + "]"
 	}
 	parts := []string{text}
-	for step := range renamed { // Visit the real steps, whose IDs are all below renamed.
+	for step := range renamed { // Visit every step except the pseudo-step "renamed".
 		if n := after.bank[step].effects; n > before.bank[step].effects {
 			parts = append(parts, fmt.Sprintf("(effect %d of %v)", n, step))
 		}

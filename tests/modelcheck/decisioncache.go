@@ -75,8 +75,8 @@ func (s clockSkew) duration() time.Duration {
 	return [skews]time.Duration{0, maxClockSkew, 4 * tick}[s]
 }
 
-// newDecisionCache returns a cache in which all workers claim the same request from the same queue. As a result, no
-// claim is rejected as a reused key, and no reconciler is rejected for having the wrong ReconcileGroup.
+// newDecisionCache returns an empty cache. All modeled workers receive the same request from the same queue, so the
+// rules never reject a claim for key reuse or a reconciler for having the wrong ReconcileGroup.
 func newDecisionCache(step ApplyFunc, r rules.Rules, claim rules.Claim) *decisionCache {
 	claim.Owner = mine
 	claim.Fingerprint = request
@@ -91,8 +91,8 @@ const absent = 0
 
 // internRecord returns the ID of s, assigning one if s has not been seen before.
 func (dc *decisionCache) internRecord(s abstractRecord) uint16 {
-	// The time of the first attempt determines when the provider may forget an idempotency key, so it matters only with
-	// a key TTL, which only SameKey sets. Otherwise, drop it so that equivalent records share an ID.
+	// The time of the first attempt is used only to tell when the provider may forget an idempotency key. If no key TTL
+	// is configured (only SameKey sets one), clear the time so that equivalent records share an ID.
 	if dc.rules.DownstreamKeyTTL == 0 {
 		s.firstAttempt = unset
 		s = s.normalized()
@@ -137,7 +137,7 @@ func (dc *decisionCache) decideWithStepProgress(
 	return page[at]
 }
 
-// An eventWithCaller is an event, with the facts about its caller that the invariants need.
+// An eventWithCaller is an event, together with the details of its sender that the invariant checks need.
 type eventWithCaller struct {
 	verb     eventKind
 	progress workerStepReport
@@ -187,7 +187,7 @@ func (dc *decisionCache) recordAfterTimeJump(id uint16, s timeJump) uint16 {
 	if id == absent {
 		return id
 	}
-	if dc.shapesAfterJump[id][s] == 0 { // Not cached yet. Aging alone never makes a record absent.
+	if dc.shapesAfterJump[id][s] == 0 { // 0 means not cached, since aging never yields the absent record (ID 0).
 		next := dc.internRecord(dc.shapes[id].agedBy(s.length()))
 		dc.shapesAfterJump[id][s] = next
 	}
@@ -221,9 +221,9 @@ const (
 	lastDecline      // fail wrapped in dedupe.GiveUp
 	neverStarted     // the worker releases its claim without having run the handler
 	markUnknown
-	withdraw       // cancels an unanswered claim whose conditional write expected no record
-	withdrawKnown  // like withdraw, but the write expected the current revision
-	withdrawBefore // like withdraw, but the write expected an earlier revision
+	withdraw       // cancels a claim that tried to create the record but got no response
+	withdrawKnown  // like withdraw, but the claim tried to update the current revision
+	withdrawBefore // like withdraw, but the claim tried to update an earlier revision
 	endOfOwnerVerbs
 	beginReconcile
 	beginReconcileVoiding
@@ -236,7 +236,7 @@ const (
 	operatorHappened
 	operatorRetryable
 	operatorTerminated
-	operatorFailed // must be rejected: the operator may have paid by hand, and "failed" prompts a new order
+	operatorFailed // must be rejected: a customer who was paid by hand would see "failed" and reorder
 	overrideAllowRetry
 	verbs
 )
@@ -270,8 +270,8 @@ func (dc *decisionCache) buildRuleEvent(v eventKind, p workerStepReport) rules.E
 // depends only on the token in the record.
 func (dc *decisionCache) ruleEventsByKind(p workerStepReport) [verbs]rules.Event {
 	c := dc.claim
-	// A key TTL implies SameKey, under which only an operator resolves an unknown outcome in production. The model lets
-	// its reconciler make the same, correct resolutions, which the rules allow only if it sets ReliesOnKey.
+	// Only SameKey sets a key TTL. In production, an operator resolves unknown outcomes under SameKey, but the model
+	// also lets a reconciler do so. The rules accept that reconciler only if its event sets ReliesOnKey.
 	keyed := dc.rules.DownstreamKeyTTL > 0
 	ends := p.stepOutcomes()
 	release := func(cause rules.ReleaseCause) rules.ReleaseClaim {

@@ -23,12 +23,12 @@
 //     1 in 10,000.
 //   - Handlers stop at a step's first error unless it is a decline. They send no messages and use no labels.
 //   - Operators report outcomes correctly.
-//   - No pause outlasts the window.
+//   - No worker pauses for longer than the record's retention period (the window).
 //   - All workers run one version of one consumer. Package rollingdeploy models deploys, and package runbooks
 //     models operators and restores.
 //
 // Start with record.go and time.go, which define the parts of a record that matter and how time passes. Then read
 // state.go, worker.go and handler.go (one delivery), scenario.go (the search) and invariant.go (the invariants).
 // Throughout, a move is a transition from one state to the next. modelcheck_test.go lists the expected result for each
-// recovery and kind of provider.
+// recovery strategy and kind of provider.
 package modelcheck

@@ -13,7 +13,7 @@ const (
 	reserve stepID = iota
 	transfer
 	releaseHold
-	renamed // a step's new name after a deploy; starting it must not repeat the effect: see [NoRename]
+	renamed // a pseudo-step that stands for any step renamed by a deploy; see [NoRename]
 )
 
 const stepCount = int(renamed)
@@ -115,7 +115,8 @@ func (m *model) continueAfterStep(s *worldState, i int, end stepOutcome, does st
 	m.emit(move{actor: int8(i), description: does}, n) //nolint:gosec // i < 3
 }
 
-// returnFromHandler finishes worker i's current step with the outcome end, and makes its handler return and report v.
+// returnFromHandler makes worker i's handler return. end is the outcome of the current step, and v is the event that
+// the worker then sends to the store.
 func (m *model) returnFromHandler(s *worldState, i int, v eventKind, end stepOutcome, does string) {
 	n := *s
 	if !m.isJob() { // A job has no steps, so it has no step outcome to report.
@@ -134,9 +135,9 @@ func (s *Scenario) isJob() bool {
 // handlerKind returns the kind of handler that the real client would store in the record. It tells the rules whether
 // all effects are in steps.
 func (s *Scenario) handlerKind() store.HandlerKind {
-	// Mode Rerun corresponds to AtLeastOnce if the provider does not deduplicate, and NoRerun corresponds to
-	// AtMostOnce. Both recoveries cover the whole handler, so they allow effects outside steps (HandlerPlain). A
-	// VoidsKeys provider can block a key on request, but does not deduplicate.
+	// With a provider that does not deduplicate (IgnoresKeys or VoidsKeys), mode Rerun corresponds to AtLeastOnce.
+	// NoRerun corresponds to AtMostOnce. Both strategies apply to the handler as a whole, so it may have effects
+	// outside its steps (HandlerPlain).
 	atLeastOnce := s.Mode == store.Rerun && (s.Provider == IgnoresKeys || s.Provider == VoidsKeys)
 	switch {
 	case s.isJob():

@@ -39,7 +39,7 @@ const (
 	NoneStranded
 	// AckedIsTerminal: a message is acked only when its operation took effect.
 	AckedIsTerminal
-	// OwnersOnly: a former owner's report never changes its successor's claim.
+	// OwnersOnly: a worker that has lost its claim can no longer change the record.
 	OwnersOnly
 	// OwnerReportCounts: the outcome that an owner reports is accepted unless another worker has claimed the key.
 	OwnerReportCounts
@@ -85,16 +85,16 @@ func (p Invariant) String() string {
 	return strings.Join(broken, ", ")
 }
 
-// violations returns the invariants violated by d, the state machine's decision for event o on rec. Most checks that
-// the decision preserves data are skipped if the record has expired or the caller's clock skew exceeds what the rules
-// tolerate (farOff). [model.violations] checks the invariants that depend on the whole state.
+// violations returns the invariants violated by d, the state machine's decision for event o on rec. Most checks for
+// data loss are skipped if the record has expired or the caller's clock skew exceeds what the rules tolerate (farOff).
+// [model.violations] checks the invariants that depend on the whole state.
 func (dc *decisionCache) violations(rec store.Record, o eventWithCaller, d rules.Decision) (p Invariant) {
 	v := o.verb
 	owns := o.isOwner
 	s := o.clock
 	// counts is true if the record exists and, according to an accurate clock, has not expired.
 	counts := rec.State != store.StateAbsent && (rec.ExpiresAt.IsZero() || rec.ExpiresAt.After(fixedNow()))
-	// Renewals, step starts and outcome reports require ownership. The three withdrawals do not, because a worker whose
+	// Renewals, step starts and outcome reports require ownership. Withdrawing a claim does not, because a worker whose
 	// claim got no response must be able to prevent that claim from being applied later.
 	byOwner := v > claim && v < endOfOwnerVerbs && v != withdraw && v != withdrawKnown && v != withdrawBefore
 	add := func(broken bool, which Invariant) {
@@ -193,10 +193,10 @@ func (dc *decisionCache) fencingTokenIncreases(rec store.Record, o eventWithCall
 	v, s := o.verb, o.clock
 	latest := fixedNow()
 	if !counts {
-		latest = fixedNow().Add(-window + 2*maxClockSkew) // An expired record was last claimed before its window began.
+		latest = fixedNow().Add(-window + 2*maxClockSkew) // An expired record's last claim is at least this old.
 	}
-	// An absent record has no token to exceed, and excessive clock skew is outside the guarantee. Partially completed
-	// records have so many variants that only claims are checked for them.
+	// Skip the check if there is no earlier token to compare with, or if the clock skew is more than the rules
+	// tolerate. For partially completed records, which are very numerous, check only claims.
 	if rec.State == store.StateAbsent || s == farOff || rec.Partial() && v != claim {
 		return true
 	}
@@ -254,7 +254,7 @@ func (m *model) stepViolations(s *worldState, step stepID) (p Invariant) {
 	if nothingRuns && at.voidedKeys&key != 0 {
 		p |= NoVoidedKeyUsed
 	}
-	// The remaining checks ensure that an effect is not repeated, which is guaranteed only within the window.
+	// The remaining checks look for a repeated effect, which the rules prevent only until the record expires.
 	if at.effects == 0 || s.windowJustEnded {
 		return p
 	}
@@ -307,8 +307,8 @@ func (dc *decisionCache) isStuckUnnoticedCached(id uint16) bool {
 
 func (dc *decisionCache) isStuckUnnoticed(id uint16) bool {
 	s := dc.shapes[id]
-	// A record at the end of its window needs no attention if it is merely waiting for a retry, meaning that it is not
-	// flagged, has no completed step and is not in doubt (canExpire).
+	// A record at the end of its retention period needs no attention if it is merely waiting for a retry, meaning that
+	// it is not flagged, has no completed step and is not in doubt (canExpire).
 	expires := s.expires < relativeTime(window)
 	if s.state == store.StateAbsent || s.isTerminal() || expires && s.canExpire() {
 		return false

@@ -55,8 +55,8 @@ func (m *model) callProvider(s *worldState, i int) {
 		return
 	}
 	m.continueAfterStep(&done, i, stepCompleted, "performs its effect")
-	// Errors and timeouts (BadRequests) are tried up to the scenario's limits. A provider that recognizes the key
-	// replays its success, so it returns no error.
+	// Inject provider errors up to the scenario's limit. Skip them if the provider has already executed this key,
+	// because it would replay the successful response.
 	if s.faultsUsed.errors < m.Errors && s.bank[w.step].knownKeys&w.key.bitMask() == 0 {
 		m.exploreProviderErrors(*s, i)
 	}
@@ -85,8 +85,8 @@ func (m *model) callProvider(s *worldState, i int) {
 func (m *model) exploreProviderErrors(s worldState, i int) {
 	w := &s.workers[i]
 	s.faultsUsed.errors++
-	// In a payout, mayDecline is set if no earlier request for this step can have paid, so that the rules would record
-	// a decline. Only then may the handler continue with the compensating step. Otherwise it returns a permanent error.
+	// A payout may continue with its compensating step only if the decline is final, meaning that no earlier request
+	// for this step can have paid (mayDecline). Otherwise the handler returns a permanent error.
 	if w.mayDecline {
 		m.continueAfterStep(&s, i, declined, "is declined by the provider")
 	} else {

@@ -72,9 +72,9 @@ func (m *model) exploreBeginReconcile(s *worldState, j int) {
 		n.faultsUsed.reconciliations++
 		n.faultsUsed.clocks += boolToInt(c == farOff)
 		x := m.recordOf(&n)
-		// The write may have done no more than flag the record for attention. A lookup follows only if the outcome is
-		// unknown and it is clear which call to look up, either because the record identifies it or because the handler
-		// makes only one.
+		// The write may only have flagged the record for attention. Proceed to a lookup if the outcome is unknown and
+		// the reconciler can tell which provider call was interrupted: the record names it, or the handler makes just
+		// one call.
 		if step, named := x.interruptedStep(); x.state == store.StateUnknown && (named || !m.Payout) {
 			n.reconcilers[j] = reconcilerState{
 				stage: taken, current: true, step: step, voidKeyLimit: x.downstreamKey(step),
@@ -112,8 +112,8 @@ func (m *model) exploreProviderLookup(s *worldState, j int) {
 	}
 }
 
-// operatorMoves explores an operator's moves: an override, or a correct resolution after the same delay that a
-// reconciler observes.
+// operatorMoves explores an operator's moves: overriding the record, or resolving it correctly after waiting as long as
+// a reconciler would.
 func (m *model) operatorMoves(s *worldState) {
 	if s.faultsUsed.operatorActions == m.OperatorActions {
 		return
@@ -152,7 +152,7 @@ func (m *model) operatorMoves(s *worldState) {
 		return // Overriding a payout whose interrupted step took effect is also at the operator's own risk.
 	}
 	again := *s
-	for step := range renamed { // Visit the real steps, whose IDs are all below renamed.
+	for step := range renamed { // Visit every step except the pseudo-step "renamed".
 		if m.hasUnrecordedEffect(s, step) {
 			again.bank[step].effects = 0 // The operator intends to repeat this step, but not the completed ones.
 		}
@@ -169,7 +169,7 @@ func (m *model) exploreOperatorActions(s *worldState, verbs ...eventKind) {
 		}
 		n.faultsUsed.operatorActions++
 		// The decision may give all steps new idempotency keys, which the provider has neither seen nor voided. The
-		// model reuses the keys' numbers, so it clears the provider's memory instead.
+		// model simulates this by making the provider forget the old keys.
 		for step := 0; decided.newKeys && step < stepCount; step++ {
 			n.bank[step].knownKeys = 0
 			n.bank[step].voidedKeys = 0

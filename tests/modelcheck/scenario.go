@@ -19,7 +19,7 @@ type ProviderKind uint8
 const (
 	IgnoresKeys ProviderKind = iota + 1 // executes every request
 	HonorsKeys                          // executes only one request per key
-	ForgetsKeys                         // remembers a key for 12 hours, which a client in mode Rerun knows
+	ForgetsKeys                         // forgets a key after 12 hours; clients in mode Rerun use that TTL
 	VoidsKeys                           // can be told to reject a key permanently
 	Transaction                         // the effect is a write that commits atomically with the completion
 )
@@ -42,7 +42,7 @@ type Scenario struct {
 	Pause      MaxWorkerPause
 	FastClocks bool // clocks may be ahead by maxClockSkew, the most that the rules tolerate
 	Payout     bool // the handler has two steps, and a third that compensates for a decline
-	OneStep    bool // the handler has one step, but unlike with a consumer.Call, the claim does not record it
+	OneStep    bool // the handler has one explicit step, which is recorded separately from the claim
 	Call       bool // the handler is a consumer.Call, even where a job without steps would be safe
 
 	Workers     uint8 // at most three
@@ -239,8 +239,9 @@ func (r SearchResult) AllViolations() (p Invariant) {
 
 // shouldExplore marks next as visited and reports whether its successors need exploring. Its workers must be sorted.
 //
-// A state can be pruned if the search has already seen the same state with one more fault or delivery to spare, because
-// that state can reach everything that this one can. TestPruningMissesNoStates checks this.
+// A state is skipped if the search has already seen an otherwise identical one with one more fault or delivery left in
+// its budget. Exploring the earlier state covers every history that the new one could lead to.
+// TestPruningMissesNoStates checks this.
 func (s *visitedStateSet) shouldExplore(next *worldState) bool {
 	rest := next.hashWithoutFaultCounts()
 	if !s.add(next.faultsUsed.hash(rest)) {

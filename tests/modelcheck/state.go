@@ -42,7 +42,7 @@ type workerState struct {
 	isOwner             bool  // the record holds this worker's claim token
 	hasUnconfirmedWrite bool  // the worker made the latest write but has not received the response
 
-	confirmedWriteAge uint8 // ticks (half leases) since the last confirmed write was first sent
+	confirmedWriteAge uint8 // age of the last confirmed write in ticks (half leases), from when it was first sent
 	callAge           uint8 // ticks since the current call was first sent
 
 	// The worker's current step and its outcome, both of which are included in the worker's writes.

@@ -13,8 +13,8 @@ import (
 // Time advances by a tick (half a lease), a day, or a window (how long a finished record is kept). These jumps are
 // enough to reach the moments before, at and after every deadline that a rule checks.
 //
-// A lease expires just before its second tick, so its owner can rely on it only through the first. Other workers
-// consider it expired at the fourth tick, or at the third if their clock is ahead by maxClockSkew.
+// A lease lasts just under two ticks, so its owner treats it as expired after two. Other workers treat it as expired
+// after four ticks, or after three if their clock is ahead by maxClockSkew.
 const (
 	tick         = 10 * time.Second
 	maxClockSkew = tick
@@ -71,12 +71,12 @@ func (r relativeTime) agedBy(d time.Duration) relativeTime {
 	return r - relativeTime(d)
 }
 
-// clampMin merges all instants that are too old for any rule to tell apart.
+// clampMin returns the later of r and earliest, so that timestamps too old to affect any rule become equal.
 func (r relativeTime) clampMin(earliest relativeTime) relativeTime { return max(r, earliest) }
 
-// roundCoarsely rounds a distant deadline (a day or a window away) to one of two values: ahead if it is later than
-// near, and past otherwise. Without this, every tick toward the deadline would create a new state. As a result, only a
-// long time jump can reach the deadline.
+// roundCoarsely reduces a distant deadline to one of two values: the argument ahead if r > near, and the argument past
+// otherwise. Without this, every tick toward the deadline would create a new state. As a result, only a long time jump
+// can reach the deadline.
 func (r relativeTime) roundCoarsely(near, ahead, past relativeTime) relativeTime {
 	switch {
 	case r == unset:
@@ -116,8 +116,8 @@ func (m *model) exploreTimeJumps(s *worldState) {
 		}
 	}
 	expires := m.recordOf(s).expires
-	// Jump to just before the record expires, provided that its whole window remains and the system is idle. The
-	// scenario limits the number of these jumps.
+	// Jump to just before the record expires, provided that its retention period has only just begun and the system is
+	// idle. The scenario limits the number of these jumps.
 	if s.isIdle() && expires > relativeTime(window) && expires != unset && s.faultsUsed.windows < m.Windows {
 		n := *s
 		n.faultsUsed.windows++
@@ -146,9 +146,8 @@ func (m *model) advanceTime(s *worldState, p timeJump, ticks uint8) {
 		if w.pendingClaimRecord != 0 {
 			w.pendingClaimRecord = m.cache.recordAfterTimeJump(w.pendingClaimRecord, p)
 		}
-		// The ages matter only while the worker may still call the provider. They are capped at the highest value that
-		// any check distinguishes: the lease duration, or one tick more if the worker may overrun its lease
-		// (ShortPause).
+		// Track the age of the worker's writes only while it may still call the provider. Stop counting once the lease
+		// has expired (one tick later under ShortPause), because higher values would behave the same.
 		if w.stage != idle && w.needsValidLease() {
 			w.callAge = min(w.callAge+ticks, trusted)
 			w.confirmedWriteAge = min(w.confirmedWriteAge+ticks, trusted+boolToInt(m.Pause == ShortPause))

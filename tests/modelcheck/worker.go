@@ -48,10 +48,10 @@ func (m *model) workerMoves(s *worldState, i int) {
 }
 
 // setNextStoreCall sets the worker's next store call. It zeroes the fields that no longer matter, so that the search
-// sees equivalent states as one. The lease's age matters only after a claim or a StartStep.
+// sees equivalent states as equal.
 func (w *workerState) setNextStoreCall(v eventKind) {
 	if w.stepStarted && v != startStep {
-		w.stepResult = notStarted // The handler has returned before its step.
+		w.stepResult = notStarted // The handler returned without calling the provider.
 	}
 	w.stepStarted = false
 	w.stage = calling
@@ -65,7 +65,8 @@ func (w *workerState) setNextStoreCall(v eventKind) {
 	}
 }
 
-// needsValidLease reports whether the worker may still have an effect, so that the age of its lease matters.
+// needsValidLease reports whether the worker may still perform its effect during this delivery, which requires an
+// unexpired lease.
 func (w *workerState) needsValidLease() bool {
 	return w.stage != calling || w.pendingEvent == claim || w.pendingEvent == startStep
 }
@@ -161,7 +162,7 @@ func (m *model) startHandler(s *worldState, i int) {
 	default:
 		w.stage = running
 		w.step = step
-		// The claim of a single-call handler may also record the step's start, to save a write.
+		// For a consumer.Call, the claim may already have marked the step as started, which saves a write.
 		if x := m.recordOf(s); x.find(step).state == store.StepStarted {
 			w.stepStarted = true
 			w.key = x.downstreamKey(step)
@@ -185,7 +186,7 @@ func (m *model) callStore(s *worldState, i int) {
 		m.abandonClaim(s, i)
 		return
 	}
-	// The claim's first try is still in flight. The worker's retry stores the same record, or the worker gives up.
+	// The original claim request is still in flight. The worker either resends it or gives up.
 	if w.pendingClaimRecord != 0 && !w.orphaned {
 		n := *s
 		m.setRecord(&n, w.pendingClaimRecord, ownedByCaller, i)
@@ -320,8 +321,8 @@ func (m *model) handleStepStarted(s *worldState, i int, a ruleDecision) {
 	w.hasUnconfirmedWrite = false
 	w.key = m.recordOf(s).downstreamKey(w.step)
 	// A payout releases the reserved money if its transfer is declined. However, if an earlier request may have paid, a
-	// rejection of this one proves nothing, and the step stays in doubt. As the real worker does, ask the rules how
-	// they would record a rejection. The renewal is a dry run that serves only to carry the step's outcome.
+	// rejection of this one proves nothing, and the step stays in doubt. Like the real worker, the model asks the rules
+	// which case applies. It does so with a dry run of a lease renewal that reports a decline.
 	if m.Payout {
 		rejected := m.cache.decideWithStepProgress(workerStepReport{step: w.step, stepResult: declined}, s.record,
 			renew, true,

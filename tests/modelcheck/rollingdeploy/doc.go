@@ -1,7 +1,7 @@
 // Package rollingdeploy is a model checker that looks for double payments during a deploy. It runs the real state
 // machine (package rules) through every history of one key, where each attempt may come from a different version of the
-// program. Versions differ in their recovery and handler, or in their reconcile group (the queue or service that claims
-// the key) and provider.
+// program. Versions differ in their recovery strategy and handler, or in their reconcile group (the queue or service
+// that claims the key) and provider.
 //
 // Package modelcheck explores every timing for a single version. This model covers many versions but simplifies the
 // timing: a worker sends its requests while its lease is valid, and they arrive immediately. Only its report (the write

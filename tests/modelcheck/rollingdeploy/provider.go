@@ -9,9 +9,8 @@ import "time"
 // request only if it sent the key as a searchable reference. Neither mechanism works across providers.
 type providerEffectState struct {
 	happened bool
-	// protected is true if the effect happened under a recovery that guarantees not to repeat it. AtLeastOnce gives no
-	// such guarantee, and key-based recoveries cover only requests made inside a dedupe.Step. The fields below describe
-	// the request that caused the effect.
+	// protected is true if the effect happened under a recovery strategy that guarantees not to repeat it. AtLeastOnce
+	// gives no such guarantee, and strategies that use a downstream key cover only requests made inside a dedupe.Step.
 	protected bool
 	provider  uint8
 	step      stepID
@@ -37,7 +36,7 @@ func effectStateAfterRequest(v Version, s stepID, key downstreamKeyID) providerE
 		return providerEffectState{happened: true, protected: true}
 	case v.Recovery == AtLeastOnce, s == noStep: // There is no guarantee against a repeat.
 		return providerEffectState{happened: true}
-	case v.Recovery.reliesOnKey(s): // The recovery retries this step, and expects the provider to deduplicate it.
+	case v.Recovery.reliesOnKey(s): // The provider is expected to deduplicate retries of this step.
 		a.keyUse = asIdempotencyKey
 	default:
 		a.keyUse = asReference
@@ -56,8 +55,8 @@ func (s *providerEffectState) executeAndDetectRepeat(request providerEffectState
 	return repeated
 }
 
-// expireKey advances the provider's clock by span. An idempotency key survives aWhile and a single someHours, but
-// expires after a second someHours or any longer span. A retry with an expired key repeats the effect.
+// expireKey advances the provider's clock by span. The provider forgets an idempotency key after one jump of aDay or
+// two jumps of someHours. Jumps of aWhile are ignored. A retry with an expired key repeats the effect.
 func (s *providerEffectState) expireKey(span time.Duration) {
 	switch {
 	case s.keyUse != asIdempotencyKey, span == aWhile:

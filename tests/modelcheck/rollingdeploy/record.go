@@ -21,10 +21,10 @@ import (
 const (
 	lease          = time.Minute
 	aWhile         = 10 * time.Minute // long enough for every lease to expire
-	someHours      = 8 * time.Hour    // a key is remembered after one such span, and forgotten after two
+	someHours      = 8 * time.Hour    // shorter than keyTTL, but two such spans exceed it
 	keyTTL         = 12 * time.Hour   // how long the provider remembers an idempotency key
 	attentionAfter = 24 * time.Hour
-	aDay           = attentionAfter + time.Hour // the provider forgets its keys, and waiting records need an operator
+	aDay           = attentionAfter + time.Hour // exceeds both keyTTL and attentionAfter
 	window         = rules.DefaultWindow
 )
 
@@ -129,14 +129,14 @@ func (c *decisionCache) internRecord(rec store.Record) recordID {
 func (c *decisionCache) internKey(text string) downstreamKeyID {
 	id, known := c.keys[text]
 	if !known {
-		id = downstreamKeyID(len(c.keys)) //nolint:gosec // The search bounds the counters in a key.
+		id = downstreamKeyID(len(c.keys)) //nolint:gosec // The search produces few distinct keys.
 		c.keys[text] = id
 	}
 	return id
 }
 
-// recordWithoutOwnerFields returns the record without the fields that matter only while the worker that claimed it can
-// still write.
+// recordWithoutOwnerFields returns the record with its owner token and claim time reset. They no longer matter once the
+// worker is gone.
 func (c *decisionCache) recordWithoutOwnerFields(id recordID) recordID {
 	e := c.entries[id]
 	if e.withoutOwner == 0 && e.State != store.StateAbsent {

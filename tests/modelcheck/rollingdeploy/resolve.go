@@ -12,7 +12,7 @@ import (
 
 // This file defines the moves of reconcilers and operators, who resolve an operation whose step was interrupted,
 // perhaps under another version of the program. The real state machine (the rules) must reject each resolution that
-// would skip handler code, or repeat a protected effect: a payment whose recovery has promised "at most once".
+// would skip handler code, or repeat a protected effect: a payment whose recovery strategy guarantees "at most once".
 
 // reconcilerMoves generates the moves in which one version's reconciler locks the record, queries the provider, and
 // resolves the record.
@@ -22,7 +22,8 @@ import (
 // between locking and resolving, because any write would invalidate the resolution.
 func (m *model) reconcilerMoves(s worldState, taking hashableRuleEvent) {
 	v, rec := m.Versions[taking.version], m.entries[s.record]
-	// A lookup needs an interrupted step, and lookup functions in both this version and the one that claimed last.
+	// A lookup is possible only if a step was interrupted. Both this version and the version that last claimed the
+	// record must also be configured with lookup functions.
 	if !v.Recovery.hasLookups() || !rec.AwaitsLookup() {
 		return
 	}
@@ -40,7 +41,7 @@ func (m *model) reconcilerMoves(s worldState, taking hashableRuleEvent) {
 	}
 	rec = m.entries[s.record]
 	m.emit(did, m.afterReconcilerCrash(s))
-	if rec.Reconcile.Owner == reconcileOwner { // Otherwise it has only flagged the record for attention.
+	if rec.Reconcile.Owner == reconcileOwner { // Otherwise the write only flagged the record for attention.
 		m.exploreResolutions(s, taking.version, asked)
 	}
 }
@@ -49,13 +50,13 @@ func (m *model) reconcilerMoves(s worldState, taking hashableRuleEvent) {
 func (m *model) exploreResolutions(s worldState, version uint8, asked stepID) {
 	v := m.Versions[version]
 	resolution := func(how eventKind) { m.applyIfAllowed(s, hashableRuleEvent{kind: how, version: version}) }
-	if v.Recovery.reliesOnKey(asked) { // The provider deduplicates this step, so a retry replaces the lookup.
+	if v.Recovery.reliesOnKey(asked) { // The provider deduplicates this step, so retry it without a lookup.
 		resolution(retryWithSameKey)
 		return
 	}
-	// A reconciler may complete only a consumer.Call, which has no code after its single step. That is checked even if
-	// the lookup function finds nothing now, because a late request could change its result. The Call's step is the
-	// refund. A protected booking shows that another version began work that the Call lacks.
+	// A reconciler may complete only a consumer.Call, which has no code after its single step. Here that step is the
+	// refund, and no other version may have made a protected booking, which a Call does not include. Check that the
+	// rules reject any other completion, even if the lookup would find nothing now: a late request could change that.
 	whole := s.lastKind == store.HandlerCall && asked == refund && !s.accounts[booking].protected
 	did, next := m.nextState(s, hashableRuleEvent{kind: lookupFoundLastStep, version: version})
 	if did.outcome == outcome.Applied && !whole {
@@ -87,7 +88,7 @@ func (m *model) afterReconcilerCrash(s worldState) worldState {
 // lookupFindsEffect asks the version's provider about each key that the step has had.
 func (m *model) lookupFindsEffect(s worldState, v Version, asked stepID) bool {
 	keys := m.entries[s.record].DownstreamKeys(asked.String())
-	if v.Recovery == Void { // Skip the unused key that locking the record created for the next attempt.
+	if v.Recovery == Void { // Skip the newest key, which is reserved for the next attempt and is still unused.
 		keys = keys[1:]
 	}
 	return slices.ContainsFunc(keys, func(key string) bool {
@@ -144,8 +145,8 @@ func (m *model) applyIfAllowed(s worldState, e hashableRuleEvent) {
 	}
 }
 
-// allowRetry lets the operation run again. If the rules have rejected a handler because it may lack the steps that were
-// started, the operator thereby confirms that it has them.
+// allowRetry lets the operation run again. If a handler was rejected because it might lack steps that an earlier
+// attempt started, allowing the retry also confirms that the handler includes those steps.
 func (m *model) allowRetry(s worldState) {
 	s.retryAllowed = s.retryAllowed || rules.WasPlainHandlerRejected(&m.entries[s.record].Record)
 	m.applyIfAllowed(s, hashableRuleEvent{kind: allowRetry})

@@ -10,11 +10,11 @@ import (
 )
 
 // This file describes the versions of a program that the model checker mixes, as a rolling deploy would, to look for
-// double payments. They differ in their recovery and in their steps: the provider calls that a handler wraps in
-// dedupe.Step, so that the record tracks each.
+// double payments. They differ in their recovery strategy and in their steps, the provider calls that a handler records
+// with dedupe.Step.
 
-// A Version is one deployed program. Its ReconcileGroup names its queue or service, which decides whose reconciler may
-// resolve the records that it claims.
+// A Version is one deployed program. Its ReconcileGroup identifies its queue or service, and determines which
+// reconcilers may resolve the records that this version claims.
 type Version struct {
 	Recovery       Recovery
 	Handler        HandlerVariant
@@ -30,7 +30,7 @@ func (v Version) String() string {
 // A Recovery models a dedupe.Recovery.
 type Recovery uint8
 
-// The recoveries. Void is a Lookup that first makes the provider reject the key permanently.
+// The recovery strategies. Void is a Lookup that first makes the provider reject the key permanently.
 const (
 	AtLeastOnce Recovery = iota
 	AtMostOnce
@@ -48,8 +48,8 @@ func (r Recovery) String() string {
 	}[r]
 }
 
-// NeedsSteps reports whether the recovery prevents a double payment only if the handler pays inside a step. These
-// recoveries rely on the idempotency key that the step gives to the provider.
+// NeedsSteps reports whether the strategy protects only payments made inside a step. Such strategies depend on the
+// downstream key that the step sends to the provider.
 func (r Recovery) NeedsSteps() bool { return r >= SameKey }
 
 func (r Recovery) hasLookups() bool { return r >= Lookup }
@@ -66,7 +66,8 @@ func (r Recovery) mode() store.RecoveryMode {
 	return store.Rerun
 }
 
-// reliesOnKey reports whether the recovery repeats the step, and relies on the provider to deduplicate it by its key.
+// reliesOnKey reports whether the strategy retries step s with the same idempotency key and expects the provider to
+// deduplicate the request.
 func (r Recovery) reliesOnKey(s stepID) bool {
 	return r == SameKey || r == LookupKeyedRefund && s.effect() == refunding ||
 		r == LookupKeyedBook && s.effect() == booking
@@ -143,8 +144,8 @@ func (s stepID) effect() effectKind {
 }
 
 // handlerKind returns what the client stores about the version's handler. The client cannot see whether a general
-// handler uses steps, so it infers the kind from the recovery: HandlerSteps means that all effects must be in steps,
-// and HandlerPlain that they need not be.
+// handler uses steps, so it infers the kind from the recovery strategy: HandlerSteps means that all effects must be in
+// steps, and HandlerPlain that they need not be.
 func (v Version) handlerKind() store.HandlerKind {
 	switch {
 	case v.Handler == Call:
@@ -172,7 +173,7 @@ func commonRules() rules.Rules {
 	}
 }
 
-// hasStep reports whether the version's handler has the step, in which case its recovery also covers it.
+// hasStep reports whether the version's handler includes step s.
 func (v Version) hasStep(s stepID) bool {
 	steps := v.Handler.steps()
 	return s != noStep && slices.Contains(steps[:], s)

@@ -17,15 +17,15 @@ import (
 // A bulkKeyList models the key file for a bulk command. The list was accurate when it was created and is never
 // rechecked.
 //
-// Its author does not know the record's state, so the search runs it with each state. For a retry, they always check
-// that the customer has not ordered again. They make further checks only for the unknown, terminated and partial
-// states.
+// The operator who writes the list does not know the record's state, so the search tries every value of --state. Before
+// listing a key for a retry, the operator always checks that the customer has not ordered again. The unknown,
+// terminated and partial states require further checks.
 type bulkKeyList struct {
 	verb triage.Action
 	asOf time.Time
-	// unpaid means that the provider showed no unrecorded effect. The author checks this for unknown records.
+	// unpaid means that the provider showed no unrecorded effect. The operator checks this for unknown records.
 	unpaid bool
-	// stillOwed means that unpaid is true and the customer had not been paid in any other way. The author checks this
+	// stillOwed means that unpaid is true and the customer had not been paid in any other way. The operator checks this
 	// for terminated records.
 	stillOwed bool
 	// current means that nobody has written the record since the list was made.
@@ -33,8 +33,9 @@ type bulkKeyList struct {
 }
 
 // holdsBackOtherPayments reports whether the shop holds back new orders and manual payments for the key, as it must
-// before a bulk retry. To test the worst case, the model lifts that block at the record's next write. From then on,
-// only the real code's check of the list's time keeps a rerun of the file from paying twice.
+// before a bulk retry. To test the worst case, the model lifts that block at the record's next write. If the command is
+// rerun after that, the only protection against a double payment is that it skips records modified since the list was
+// created.
 func (l bulkKeyList) holdsBackOtherPayments() bool {
 	return l.verb == triage.ActionAllowRetry && l.current
 }
@@ -89,11 +90,11 @@ func (m *model) runBulkDecisionOnList(state dedupe.State) bool {
 		if state == dedupe.StateUnknown && !m.list.unpaid || namesTerminated && !m.list.stillOwed {
 			return false // A list for this state would not have included the key.
 		}
-		if namesTerminated && m.list.current { // The author means to undo only a termination that predates the list.
+		if namesTerminated && m.list.current { // The operator intends to undo only terminations older than the list.
 			m.terminated = false
 		}
 	}
-	step, _ := m.record.InterruptedStep() // The author checked every step, so any --step may be given.
+	step, _ := m.record.InterruptedStep() // The operator checked every step, so any --step value is valid.
 	list := triage.BulkKeyList{Keys: []dedupe.Key{m.key}, State: state, AsOf: m.list.asOf, Step: step.Name}
 	decision := triage.Decision{
 		Action: m.list.verb, By: operatorIdentity(), SkipSteps: m.list.verb == triage.ActionResolve,

@@ -53,7 +53,7 @@ func (m *model) checkCustomerVisibleStatus() {
 	state := m.customerVisibleState()
 	if state == dedupe.StateCompleted {
 		promise := CompletedIsPaid
-		if m.lostPaidRetry { // Only a late decline can leave the operation unpaid.
+		if m.lostPaidRetry { // Report a violation as the known limitation of restores.
 			promise = CompletedIsPaidAfterLostRetry
 		}
 		// completedButUnpaid exempts two cases that claimonce cannot detect: an operator imported an unpaid key as

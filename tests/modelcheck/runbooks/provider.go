@@ -37,8 +37,8 @@ type payment struct {
 	hidden        bool // not yet visible in the provider's search
 }
 
-// A cachedProviderResponse is what the provider replays for an idempotency key. If only key is set, the response is a
-// decline.
+// A cachedProviderResponse is what the provider replays for an idempotency key. A response with neither paymentID nor
+// needsNewKey represents a decline.
 type cachedProviderResponse struct {
 	key         string
 	paymentID   string
@@ -120,8 +120,8 @@ func (m *model) pay(step, key string) (string, error) {
 	return m.cacheProviderResponse(cachedProviderResponse{key: key, paymentID: id})
 }
 
-// cacheProviderResponse returns r's result, caching it only under SameKey. The other recoveries must be safe even if
-// the provider does not deduplicate requests.
+// cacheProviderResponse returns r's result, caching it only under SameKey. The other recovery strategies must be safe
+// even if the provider does not deduplicate requests.
 func (m *model) cacheProviderResponse(r cachedProviderResponse) (string, error) {
 	if m.scenario.Recovery == SameKey {
 		m.provider.cacheResponse(r)

@@ -47,7 +47,7 @@ func (m *model) takeBackup() bool {
 
 // restoreWithPartialStatement uses a statement that lacks the payments from before the backup. The guide demands a
 // statement that reaches back to the oldest unfinished record, so this is allowed only if the backup's record had
-// ended. The mistake ImportsDoubtAsFailure includes trusting such a statement for any record.
+// ended. An operator who makes the ImportsDoubtAsFailure mistake ignores that requirement.
 func (m *model) restoreWithPartialStatement() bool {
 	if m.backup.payments == 0 {
 		return false
@@ -65,9 +65,9 @@ func (m *model) restoreBackup(skip int) bool {
 	m.record = m.backup.record
 	m.backup = storeBackup{}
 	m.restored = true
-	// If the restore has lost a change of the idempotency keys, a later retry may reuse one, and get the provider's old
-	// response. For a single-call handler with a payment, lostPaidRetry makes the search report a false "completed" as
-	// that known limitation.
+	// If the downstream keys were rotated after the backup, a later retry may reuse a key and get the provider's cached
+	// response. A Call could then be completed without being paid. lostPaidRetry lets the search report this known
+	// limitation separately.
 	lostKeys := lost.Downstream.KeyEpoch > highestRetiredKeyEpoch(m.record)
 	m.lostPaidRetry = lostKeys && m.scenario.Handler == Call && len(m.provider.payments) > 0
 
@@ -89,7 +89,7 @@ func (m *model) restoreBackup(skip int) bool {
 // The epoch is a counter in the downstream keys that an operator's retry can increment.
 func highestRetiredKeyEpoch(rec *store.Record) int {
 	if rec.State == store.StateAbsent {
-		return rules.MaxLostKeyRotations // The epoch is lost, so a retry after an import skips this many.
+		return rules.MaxLostKeyRotations // A retry of an imported record skips this many epochs.
 	}
 	return rec.Downstream.KeyEpoch
 }
@@ -115,8 +115,8 @@ func (m *model) importPayments(lost *store.Record, skip int) {
 }
 
 // closePartiallyPaid handles an operation for which the statement shows only some steps. If it was declined or
-// terminated before the restore, the operator reverses those payments. If the restored record shows all of them, a
-// worker can safely do the rest.
+// terminated before the restore, the operator reverses those payments. Otherwise, if the restored record shows all of
+// the payments, a worker can safely run the remaining steps.
 func (m *model) closePartiallyPaid(lost *store.Record) {
 	checksDecisions := m.scenario.Mistake != FinishesTerminatedAfterRestore
 	wasDeclined := slices.ContainsFunc(lost.Steps, func(s store.Step) bool { return s.State == store.StepDeclined })
@@ -127,7 +127,7 @@ func (m *model) closePartiallyPaid(lost *store.Record) {
 		m.provider.reverseAll()
 		m.compensated = true
 		m.importAsTerminated()
-	case m.hasUnrecordedPayment(): // A worker would repeat that step, so the operator does the others by hand.
+	case m.hasUnrecordedPayment(): // A worker would repeat the unrecorded payment, so the operator finishes by hand.
 		m.checkInvariant(PaidOnce, m.outsidePayment == noOutsidePayment)
 		m.outsidePayment = byHand
 		m.importAsCompleted()
@@ -138,12 +138,12 @@ func (m *model) closePartiallyPaid(lost *store.Record) {
 // Otherwise a duplicate would run it, although its customer may have ordered again or been paid by hand. An operator
 // may repeat a lost allow-retry in a later event.
 func (m *model) reapplyLostTerminalState(lost *store.Record) {
-	// EndedBy names the operator who completed the record. completedButUnpaid means a wrong import, or a payment that
-	// the provider declined after the completion. Neither should be marked as done again.
+	// Reapply a completion that an operator made (EndedBy is set), unless the operation was not actually paid because
+	// the import was a mistake or the provider later declined the payment.
 	wasResolved := lost.State == store.StateCompleted && lost.EndedBy != "" && !m.completedButUnpaid
 	declinedLate := m.completedButUnpaid && len(m.provider.payments) > 0
-	// Allowing a retry clears FirstAttemptAt until the next claim. A dead letter from before then no longer shows that
-	// the operation has ended.
+	// If the last change was to allow a retry, an earlier dead letter no longer proves that the operation ended. Such a
+	// record is recognizable because FirstAttemptAt stays zero until the next claim.
 	retryCameLast := lost.State == store.StateRetryable && lost.Retry.FirstAttemptAt.IsZero()
 	if endedUnpaid(lost) || declinedLate || m.failureDeadLetter && !retryCameLast {
 		m.importAsTerminated()

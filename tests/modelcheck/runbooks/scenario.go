@@ -22,11 +22,12 @@ type Scenario struct {
 	LateSearch bool
 }
 
-// A Recovery is one of the recoveries that promise at most one effect.
+// A Recovery selects how the consumer handles an interrupted provider call. Only strategies that guarantee at most one
+// effect are modeled.
 type Recovery uint8
 
-// The recoveries. The provider honors idempotency keys only under SameKey. Void is a Lookup that first makes the
-// provider reject the key permanently.
+// The recovery strategies. The provider honors idempotency keys only under SameKey. Void is a Lookup that first makes
+// the provider reject the key permanently.
 const (
 	SameKey Recovery = iota
 	Lookup
@@ -62,26 +63,26 @@ type OperatorMistake uint8
 const (
 	// Lies means that the operator claims that nothing took effect without having asked the provider.
 	Lies OperatorMistake = iota + 1
-	// IgnoresReorderWarning resends a failed request under a new key, without checking whether the customer has ordered
-	// again.
+	// IgnoresReorderWarning means that the operator resends a failed request under a new key, without checking whether
+	// the customer has ordered again.
 	IgnoresReorderWarning
 	// AllowsOrdersAfterList lets a customer order again while their key is on the list for a bulk retry.
 	AllowsOrdersAfterList
-	// AllowsManualPayAfterList pays by hand for an operation that an operator has stopped (terminated), although it is
-	// on the list for a bulk retry.
+	// AllowsManualPayAfterList means that the operator pays a terminated operation by hand while it is listed for a
+	// bulk retry.
 	AllowsManualPayAfterList
-	// IgnoresMayStillPay pays by hand after a termination, although the command warned that the operation may still
-	// pay.
+	// IgnoresMayStillPay means that the operator pays by hand after a termination, although the command warned that the
+	// operation may still pay.
 	IgnoresMayStillPay
 
-	// ImportsDoubtAsFailure restores with a provider's statement that begins at the backup, trusts it alone, and counts
-	// a dead letter with the reason permanent as proof that nothing was paid. An earlier version of the guide
-	// recommended this.
+	// ImportsDoubtAsFailure means that, after a restore, the operator checks only the payments made since the backup
+	// and treats a dead letter with the reason "permanent" as proof that nothing was paid. An earlier version of the
+	// guide recommended this.
 	ImportsDoubtAsFailure
 	// KeepsListAfterRestore runs a bulk command on a list that was made before the restore.
 	KeepsListAfterRestore
-	// KeepsWrongImportAfterRestore overlooks that the backup marks an unpaid key as done, and that the restore has lost
-	// the termination that fixed this.
+	// KeepsWrongImportAfterRestore means that the restore brings back an unpaid key that was mistakenly imported as
+	// completed, and the operator forgets to terminate it again.
 	KeepsWrongImportAfterRestore
 	// FinishesTerminatedAfterRestore finishes a partially paid operation by hand although an operator had ended it.
 	FinishesTerminatedAfterRestore

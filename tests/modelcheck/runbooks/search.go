@@ -86,9 +86,8 @@ func (m *model) tryEvent(from state, e possibleEvent) bool {
 	if !m.budgetUsed.within(searchBudgetUsed{m.scenario.Decisions, m.scenario.Faults}) || !e.applyFunc() {
 		return false
 	}
-	// completedButUnpaid waives the check that a completed record is paid, where claimonce is not at fault: an operator
-	// has imported an unpaid key as done, or the provider has reversed the payment afterward. Once the record leaves
-	// that state, its next completion must be checked again.
+	// completedButUnpaid disables the check that a completed record was paid. Reset it when the record is no longer
+	// completed, so that the next completion is checked.
 	if m.record.State != store.StateCompleted {
 		m.completedButUnpaid = false
 	}
@@ -120,7 +119,7 @@ func (h *eventHistory) events() []string {
 	return append(h.parent.events(), h.last)
 }
 
-// visitedSet holds the costs at which each state was reached.
+// visitedSet maps each visited state to the numbers of decisions and faults that were used to reach it.
 type visitedSet map[stateHash][]searchBudgetUsed
 
 // add records a visit to s. It returns false if s was already reached at the same or a lower cost, because the earlier

@@ -24,8 +24,8 @@ type state struct {
 	// failureDeadLetter means that there is a dead letter that an operator would take as proof of failure after a
 	// restore.
 	failureDeadLetter bool
-	// lostPaidRetry means that the restore has lost the retry of a single-call handler. The retry had sent a new
-	// idempotency key, and the provider had accepted its payment.
+	// lostPaidRetry means that the restore erased a retry of a Call from the record, after the provider had accepted
+	// that retry's payment under a new idempotency key.
 	lostPaidRetry bool
 	// compensated means that an operator reversed the paid steps during the restore.
 	compensated bool
@@ -45,7 +45,7 @@ type state struct {
 	broken     []Invariant // the invariants that the last event violated
 }
 
-// An externalPayment is a payment that no record of this key knows about.
+// An externalPayment is a payment made outside the operation, so it does not appear in the record.
 type externalPayment uint8
 
 const (

@@ -85,8 +85,8 @@ func (m *model) recovery() dedupe.Recovery {
 	}[m.scenario.Recovery]
 }
 
-// maxLatency returns the recovery's maximum latency. Unless LateSearch is set, it is short enough to elapse between any
-// two events.
+// maxLatency returns how long the reconciler must wait before a lookup. Unless LateSearch is set, it is short enough to
+// elapse between any two events.
 func (m *model) maxLatency() time.Duration {
 	if m.scenario.LateSearch {
 		return searchDelay
