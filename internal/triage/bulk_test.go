@@ -246,7 +246,8 @@ func TestBulkSkipsARecordThatChangesOrExpiresAfterThePreview(t *testing.T) {
 		b.pay("paid")
 		plan := b.preview(listOf(dedupe.StateFailed, "a", "b", "paid"), retryAll)
 		b.force("a", triage.ActionTerminate)
-		wantBulk(t, b.apply(plan), "[b] [paid: its state is completed, not failed a: the record has changed since the preview]")
+		wantBulk(t, b.apply(plan),
+			"[b] [paid: its state is completed, not failed a: the record has changed since the preview]")
 
 		plan = b.preview(listOf(dedupe.StateFailed, "old"), retryAll)
 		time.Sleep(2 * rules.DefaultWindow)

@@ -32,7 +32,7 @@ func (c *Client) isTooEarlyToSearch(rec store.Record) bool {
 func (c *Client) DescribeSearchTime(rec store.Record) string {
 	switch at := c.SearchableAt(rec); {
 	case c.isTooEarlyToSearch(rec):
-		return "The provider may not show the operation's last request until " + formatTime(at) + ", so search after that time."
+		return "The provider may not show the last request until " + formatTime(at) + ", so search after that time."
 	case !at.IsZero():
 		return "Trust an empty search result only if you ran the search after " + formatTime(at) + "."
 	case !hasUnknownLatency(rec):
@@ -82,7 +82,8 @@ func (c *Client) fitAdviceToSearchTime(a *OperatorAdvice, rec store.Record) {
 	a.addText("Until then, nobody can allow a retry.")
 	a.Suggestions = slices.DeleteFunc(a.Suggestions, func(s SuggestedAction) bool { return s.Action != ActionResolve })
 	if !rec.Terminal() {
-		a.addSuggestedAction(ActionTerminate, "The operation must stop now, although it may still pay", consequenceStopped)
+		a.addSuggestedAction(ActionTerminate, "The operation must stop now, although it may still pay",
+			consequenceStopped)
 	}
 }
 
