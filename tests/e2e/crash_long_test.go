@@ -71,7 +71,7 @@ func (r *resolutionCounter) of(id string) int {
 func TestConcurrentReconcilersResolveEachCrashPointOnce(t *testing.T) {
 	for _, voids := range []bool{false, true} {
 		t.Run(fmt.Sprintf("voids %v", voids), func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
+			withAWS(t, func(t *testing.T, h *harness) {
 				c := &crashScenario{bank: newBank(), at: make(chan struct{}), n: 5}
 				told := &resolutionCounter{by: map[string]int{}}
 				h.Config.Workers = 3 * c.n
@@ -84,11 +84,11 @@ func TestConcurrentReconcilersResolveEachCrashPointOnce(t *testing.T) {
 				if voids {
 					h.Config.Recovery = c.bank.voids(time.Minute)
 				}
-				h.cloud.server.Inject(awstest.Delay("GetItem", 0, 50*time.Millisecond))
+				h.aws.server.Inject(awstest.Delay("GetItem", 0, 50*time.Millisecond))
 				c.bank.lookupLatency = time.Second // per downstream key; under Void, every lookup adds another key
 				h.SetCallHandler(c.call(h))
 				c.all(func(id string, _, known bool) {
-					h.cloud.sendKeyed(id, `{"amount":1}`)
+					h.aws.sendKeyed(id, `{"amount":1}`)
 					c.bank.setLookupFails(id, !known)
 				})
 				defer h.runAndKill(c.at, 3*c.n, 5*time.Second)()
@@ -107,9 +107,9 @@ func TestConcurrentReconcilersResolveEachCrashPointOnce(t *testing.T) {
 
 				c.all(func(id string, _, _ bool) { c.bank.setLookupFails(id, false) })
 				c.recoverAll(t, h)
-				c.all(func(id string, paid, _ bool) { h.cloud.wantState(keyOf(id), store.StateCompleted) })
+				c.all(func(id string, paid, _ bool) { h.aws.wantState(keyOf(id), store.StateCompleted) })
 				c.all(func(id string, _, _ bool) { c.bank.wantEffects(t, id, 1) })
-				h.cloud.wantEmpty()
+				h.aws.wantEmpty()
 			})
 		})
 	}
@@ -137,7 +137,7 @@ func (c *crashScenario) check(t *testing.T, h *harness, told *resolutionCounter)
 		case !paid:
 			runs = 2
 		}
-		rec := h.cloud.wantState(keyOf(id), state)
+		rec := h.aws.wantState(keyOf(id), state)
 		h.WantRuns(id, runs)
 		c.bank.wantEffects(t, id, 1)
 		if got := told.of(id); got != resolved {

@@ -21,8 +21,8 @@ import (
 func TestFIFORequeuesMessagesReceivedDuringShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
-		h.cloud = newCloud(t, awstest.New(), "work")
-		h.cloud.useFIFO("600", 1000)
+		h.aws = newCloud(t, awstest.New(), "work")
+		h.aws.useFIFO("600", 1000)
 		h.Config.DrainTimeout = 5 * time.Second
 		w := h.StartWorker()
 		elapse(5 * time.Second)
@@ -30,11 +30,11 @@ func TestFIFORequeuesMessagesReceivedDuringShutdown(t *testing.T) {
 		elapse(200 * time.Millisecond)
 		var want []string
 		for i := range 5 {
-			h.cloud.sendToGroup("a", fmt.Sprint("a", i))
+			h.aws.sendToGroup("a", fmt.Sprint("a", i))
 			want = append(want, fmt.Sprint("a", i))
 		}
 		for i := range 5 {
-			h.cloud.sendToGroup("b", fmt.Sprint("b", i))
+			h.aws.sendToGroup("b", fmt.Sprint("b", i))
 		}
 		if err := <-w.Done; err != nil {
 			t.Fatal(err)
@@ -42,7 +42,7 @@ func TestFIFORequeuesMessagesReceivedDuringShutdown(t *testing.T) {
 		stopped := time.Now()
 		for _, id := range want {
 			h.WantRuns(id, 0)
-			h.cloud.wantState(keyOf(id), store.StateAbsent)
+			h.aws.wantState(keyOf(id), store.StateAbsent)
 		}
 		other := h.StartWorker()
 		elapse(3 * time.Second)
@@ -50,7 +50,7 @@ func TestFIFORequeuesMessagesReceivedDuringShutdown(t *testing.T) {
 			t.Errorf("%v after shutdown, another worker had run %q, want a0 to a4 in order", time.Since(stopped), got)
 		}
 		other.Stop()
-		h.cloud.wantEmpty()
+		h.aws.wantEmpty()
 	})
 }
 
@@ -68,9 +68,9 @@ func TestFIFOPreservesOrderWhenDrainTimesOut(t *testing.T) {
 		{store.NoRerun, store.StateUnknown, []string{"a1"}},
 	} {
 		t.Run(c.mode.String(), func(t *testing.T) {
-			inFIFOCloud(t, func(t *testing.T, h *harness) {
+			withFIFO(t, func(t *testing.T, h *harness) {
 				h.Config.Recovery, h.Config.DrainTimeout = inMode(c.mode), time.Second
-				h.cloud.access.WaitTime = time.Second // Shutdown waits for the long poll to return.
+				h.aws.access.WaitTime = time.Second // Shutdown waits for the long poll to return.
 				var cause error
 				h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 					err := wait(ctx, 3*time.Second)
@@ -79,7 +79,7 @@ func TestFIFOPreservesOrderWhenDrainTimesOut(t *testing.T) {
 					}
 					return "done", err
 				}
-				h.cloud.sendToGroup("a", "a1", "a2")
+				h.aws.sendToGroup("a", "a1", "a2")
 				w := h.StartWorker()
 				elapse(time.Second)
 				if took := w.Stop(); took > 2*time.Second {
@@ -88,7 +88,7 @@ func TestFIFOPreservesOrderWhenDrainTimesOut(t *testing.T) {
 				if !errors.Is(cause, dedupe.ErrDraining) {
 					t.Errorf("the handler's context was canceled with %v, want ErrDraining", cause)
 				}
-				h.cloud.wantState(keyOf("a1"), c.state)
+				h.aws.wantState(keyOf("a1"), c.state)
 				if n := w.Health().BlockedGroups; c.mode != store.NoRerun && n != 0 {
 					t.Errorf("got %d blocked groups after shutdown, want 0", n)
 				}
@@ -108,7 +108,7 @@ func TestFIFOPreservesOrderWhenDrainTimesOut(t *testing.T) {
 func TestFIFOUnknownOutcomeBlocksGroupUnlessDeadLettered(t *testing.T) {
 	for name, skip := range map[string]bool{"block": false, "skip": true} {
 		t.Run(name, func(t *testing.T) {
-			inFIFOCloud(t, func(t *testing.T, r *harness) {
+			withFIFO(t, func(t *testing.T, r *harness) {
 				r.Config.Recovery, r.Config.DeadLetterUnknownInGroup = dedupe.AtMostOnce(), skip
 				r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 					if op.Key().ID == "a1" {
@@ -117,16 +117,16 @@ func TestFIFOUnknownOutcomeBlocksGroupUnlessDeadLettered(t *testing.T) {
 					return "done", nil
 				}
 				claimAndCrash(t, r, "b1")
-				r.cloud.sendToGroup("a", "a1", "a2")
-				r.cloud.sendToGroup("b", "b1", "b2") // b1 becomes unknown through an expired lease, not an error.
+				r.aws.sendToGroup("a", "a1", "a2")
+				r.aws.sendToGroup("b", "b1", "b2") // b1 becomes unknown through an expired lease, not an error.
 				w := r.StartWorker()
 				elapse(5 * time.Minute)
 				for _, id := range []string{"a1", "b1"} {
-					if rec := r.cloud.wantState(keyOf(id), store.StateUnknown); rec.Attention.At.IsZero() {
+					if rec := r.aws.wantState(keyOf(id), store.StateUnknown); rec.Attention.At.IsZero() {
 						t.Errorf("record %s is not marked as needing attention", id)
 					}
 				}
-				h, deadLetters := w.Health(), len(r.cloud.deadLetters())
+				h, deadLetters := w.Health(), len(r.aws.deadLetters())
 				w.Stop()
 				if !skip {
 					if r.RunCount("a2") != 0 || r.RunCount("b2") != 0 || deadLetters != 0 || h.BlockedGroups != 2 {
@@ -139,7 +139,7 @@ func TestFIFOUnknownOutcomeBlocksGroupUnlessDeadLettered(t *testing.T) {
 					t.Errorf("ran %q, %d dead letters, %d groups blocked; want both groups to continue",
 						r.IDsInRunOrder(), deadLetters, h.BlockedGroups)
 				}
-				m := r.cloud.wantDead(deadletter.OutcomeUnknown, `{"amount":1}`)
+				m := r.aws.wantDead(deadletter.OutcomeUnknown, `{"amount":1}`)
 				if m.Attributes["Claimonce-Identity"] == "" {
 					t.Errorf("got dead letter %+v, want a Claimonce-Identity attribute", m)
 				}

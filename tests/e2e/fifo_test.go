@@ -30,17 +30,17 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// inFIFOCloud is like inCloud but uses a FIFO queue.
-func inFIFOCloud(t *testing.T, f func(t *testing.T, h *harness)) {
+// withFIFO is like withAWS but uses a FIFO queue.
+func withFIFO(t *testing.T, f func(t *testing.T, h *harness)) {
 	t.Helper()
-	inCloud(t, func(t *testing.T, h *harness) {
-		h.cloud.useFIFO("30", 1000)
+	withAWS(t, func(t *testing.T, h *harness) {
+		h.aws.useFIFO("30", 1000)
 		f(t, h)
 	})
 }
 
 // useFIFO replaces the work queue and the dead-letter queue with FIFO queues.
-func (c *cloud) useFIFO(visibility string, maxReceives int) {
+func (c *fakeAWS) useFIFO(visibility string, maxReceives int) {
 	c.t.Helper()
 	c.dead = c.makeQueue("work-dead.fifo", map[string]string{"FifoQueue": "true", "MessageRetentionPeriod": "1209600"})
 	policy, err := json.Marshal(map[string]any{"deadLetterTargetArn": c.arn(c.dead), "maxReceiveCount": maxReceives})
@@ -53,7 +53,7 @@ func (c *cloud) useFIFO(visibility string, maxReceives int) {
 }
 
 // sendToGroup sends one message per key to a FIFO group, in order. Each message gets a unique deduplication id.
-func (c *cloud) sendToGroup(group string, keys ...string) (ids []string) {
+func (c *fakeAWS) sendToGroup(group string, keys ...string) (ids []string) {
 	c.t.Helper()
 	for _, key := range keys {
 		ids = append(ids, c.sendWithDedupID(group, key, rand.Text()))
@@ -61,7 +61,7 @@ func (c *cloud) sendToGroup(group string, keys ...string) (ids []string) {
 	return ids
 }
 
-func (c *cloud) sendWithDedupID(group, key, id string) string {
+func (c *fakeAWS) sendWithDedupID(group, key, id string) string {
 	c.t.Helper()
 	out, err := c.sqs.SendMessage(c.t.Context(), &sqs.SendMessageInput{
 		QueueUrl: &c.queue, MessageBody: aws.String(`{"amount":1}`),
@@ -75,7 +75,7 @@ func (c *cloud) sendWithDedupID(group, key, id string) string {
 }
 
 // failExtensions makes every 30-second visibility extension fail. Nacks still succeed.
-func (c *cloud) failExtensions() (remove func()) {
+func (c *fakeAWS) failExtensions() (remove func()) {
 	f := awstest.FailBefore("ChangeMessageVisibilityBatch", http.StatusInternalServerError, "InternalError")
 	f.Match = func(call awstest.Call) bool { return strings.Contains(string(call.Body), `"VisibilityTimeout":30`) }
 	return c.server.Inject(f)
@@ -85,18 +85,18 @@ func (c *cloud) failExtensions() (remove func()) {
 // the record is already completed, this counts as a failed ack rather than a failed attempt, and the redelivered
 // message is skipped.
 func TestFIFOExpiredReceiptHandleDoesNotRerunHandler(t *testing.T) {
-	inFIFOCloud(t, func(t *testing.T, r *harness) {
-		remove := r.cloud.failExtensions()
+	withFIFO(t, func(t *testing.T, r *harness) {
+		remove := r.aws.failExtensions()
 		r.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if op.Key().ID == "a1" {
 				return "done", wait(context.WithoutCancel(ctx), 31*time.Second)
 			}
 			return "done", nil
 		}
-		ids := r.cloud.sendToGroup("a", "a1", "a2")
+		ids := r.aws.sendToGroup("a", "a1", "a2")
 		w := r.StartWorker()
 		elapse(32 * time.Second)
-		r.cloud.wantState(keyOf("a1"), store.StateCompleted)
+		r.aws.wantState(keyOf("a1"), store.StateCompleted)
 		ran := slices.IndexFunc(r.EventsFor(ids[0]), func(e consumer.Event) bool { return e.Ran })
 		if e := r.EventsFor(ids[0])[ran]; e.Disposition != queue.Acked || !errors.Is(e.Err, queue.ErrNotHeld) {
 			t.Errorf("got %+v, want an ack that failed because the message was no longer held", e)
@@ -109,7 +109,7 @@ func TestFIFOExpiredReceiptHandleDoesNotRerunHandler(t *testing.T) {
 		w.Stop()
 		for i, id := range []string{"a1", "a2"} {
 			r.WantRuns(id, 1)
-			if rec := r.cloud.wantState(keyOf(id), store.StateCompleted); rec.Retry.Attempt != 1 {
+			if rec := r.aws.wantState(keyOf(id), store.StateCompleted); rec.Retry.Attempt != 1 {
 				t.Errorf("got %d attempts for %s, want 1", rec.Retry.Attempt, id)
 			}
 			es := r.EventsFor(ids[i])
@@ -117,7 +117,7 @@ func TestFIFOExpiredReceiptHandleDoesNotRerunHandler(t *testing.T) {
 				t.Errorf("got last event %+v, want a skipped duplicate", e)
 			}
 		}
-		r.cloud.wantEmpty()
+		r.aws.wantEmpty()
 	})
 }
 
@@ -134,17 +134,17 @@ func TestFIFODuplicateIsSkippedAfterDeduplicationInterval(t *testing.T) {
 		"other group, other id": {"b", "other"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inFIFOCloud(t, func(t *testing.T, h *harness) {
+			withFIFO(t, func(t *testing.T, h *harness) {
 				h.Handle = workertest.SlowHandler(7 * time.Minute)
-				first := h.cloud.sendWithDedupID("a", "k", "id")
+				first := h.aws.sendWithDedupID("a", "k", "id")
 				workers := []*worker{h.StartWorker(), h.StartWorker()}
 				elapse(6 * time.Minute)
-				again := h.cloud.sendWithDedupID(second.group, "k", second.id)
+				again := h.aws.sendWithDedupID(second.group, "k", second.id)
 				if again == first {
 					t.Fatal("SQS deduplicated the second message, so this test would prove nothing")
 				}
 				elapse(30 * time.Second)
-				h.cloud.wantState(keyOf("k"), store.StateInProgress)
+				h.aws.wantState(keyOf("k"), store.StateInProgress)
 				for _, e := range h.EventsFor(again) {
 					if e.Disposition != queue.Nacked || e.Outcome != outcome.InProgress {
 						t.Errorf("got %+v while the original was running, want an in-progress nack", e)
@@ -159,10 +159,10 @@ func TestFIFODuplicateIsSkippedAfterDeduplicationInterval(t *testing.T) {
 				if e := es[len(es)-1]; e.Disposition != queue.Acked || !e.Skipped {
 					t.Errorf("second message: got last event %+v, want a skipped duplicate", e)
 				}
-				if rec := h.cloud.record(keyOf("k")); rec.Retry.Attempt != 1 {
+				if rec := h.aws.record(keyOf("k")); rec.Retry.Attempt != 1 {
 					t.Errorf("got %d attempts, want 1", rec.Retry.Attempt)
 				}
-				h.cloud.wantEmpty()
+				h.aws.wantEmpty()
 			})
 		})
 	}
@@ -173,7 +173,7 @@ func TestFIFODuplicateIsSkippedAfterDeduplicationInterval(t *testing.T) {
 // Reported elsewhere: a poison message blocked its FIFO group for 90 minutes.
 // https://github.com/RobotLocomotion/drake/issues/11192
 func TestFIFOPoisonMessageBlocksGroupForBoundedTime(t *testing.T) {
-	inFIFOCloud(t, func(t *testing.T, r *harness) {
+	withFIFO(t, func(t *testing.T, r *harness) {
 		r.Config.Dedupe.MaxAttempts, r.Config.Backoff, r.Config.MaxBackoff = 3, 20*time.Second, 20*time.Second
 		var failed time.Time
 		r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -184,8 +184,8 @@ func TestFIFOPoisonMessageBlocksGroupForBoundedTime(t *testing.T) {
 			return "done", nil
 		}
 		began := time.Now()
-		r.cloud.sendToGroup("A", "a1", "a2")
-		r.cloud.sendToGroup("B", "b1", "b2")
+		r.aws.sendToGroup("A", "a1", "a2")
+		r.aws.sendToGroup("B", "b1", "b2")
 		w := r.StartWorker()
 		elapse(5 * time.Second)
 		if got := workertest.FilterByPrefix(r.IDsInRunOrder(), "b"); !slices.Equal(got, []string{"b1", "b2"}) {
@@ -206,11 +206,11 @@ func TestFIFOPoisonMessageBlocksGroupForBoundedTime(t *testing.T) {
 		if stall := failed.Sub(began); stall > 45*time.Second {
 			t.Errorf("the group was blocked for %v, want two 20s backoffs", stall)
 		}
-		m := r.cloud.wantDead(deadletter.Exhausted, `{"amount":1}`)
+		m := r.aws.wantDead(deadletter.Exhausted, `{"amount":1}`)
 		if m.Group != "A" {
 			t.Errorf("the dead letter is in group %q, want A", m.Group)
 		}
-		if left := r.cloud.left(); len(left) != 0 {
+		if left := r.aws.left(); len(left) != 0 {
 			t.Errorf("messages left in the queue: %+v", left)
 		}
 	})
@@ -220,7 +220,7 @@ func TestFIFOPoisonMessageBlocksGroupForBoundedTime(t *testing.T) {
 // Reported elsewhere: messages overtook a failed one in their FIFO group.
 // https://github.com/aws-powertools/powertools-lambda-java/issues/1140
 func TestFIFOFailureInBatchBlocksOnlyItsGroup(t *testing.T) {
-	inFIFOCloud(t, func(t *testing.T, h *harness) {
+	withFIFO(t, func(t *testing.T, h *harness) {
 		h.Config.Workers = 4
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if op.Key().ID == "a" && h.RunCount("a") == 1 {
@@ -228,17 +228,17 @@ func TestFIFOFailureInBatchBlocksOnlyItsGroup(t *testing.T) {
 			}
 			return "done", nil
 		}
-		ids := h.cloud.sendToGroup("g1", "a", "b", "c")
-		h.cloud.sendToGroup("g2", "d", "e")
-		h.cloud.server.ResetCalls()
+		ids := h.aws.sendToGroup("g1", "a", "b", "c")
+		h.aws.sendToGroup("g2", "d", "e")
+		h.aws.server.ResetCalls()
 		w := h.StartWorker()
 		elapse(2 * time.Second)
 		if got := h.IDsInRunOrder(); len(got) != 3 || !slices.Contains(got, "a") ||
 			!slices.Contains(got, "d") || !slices.Contains(got, "e") {
 			t.Errorf("initially ran %q, want a, d and e", got)
 		}
-		head := h.cloud.left()[0].VisibleAt
-		for _, m := range h.cloud.left() {
+		head := h.aws.left()[0].VisibleAt
+		for _, m := range h.aws.left() {
 			if m.VisibleAt.Before(head) || m.ReceiveCount != 1 {
 				t.Errorf("got %+v, want it received once and not visible before the first message (%v)", m, head)
 			}
@@ -250,7 +250,7 @@ func TestFIFOFailureInBatchBlocksOnlyItsGroup(t *testing.T) {
 			t.Errorf("the group ran %q, want a twice, then b and c", got)
 		}
 		for i, id := range []string{"a", "b", "c"} {
-			rec := h.cloud.wantState(keyOf(id), store.StateCompleted)
+			rec := h.aws.wantState(keyOf(id), store.StateCompleted)
 			if rec.Retry.Attempt != map[bool]int{true: 2, false: 1}[i == 0] {
 				t.Errorf("unexpected attempt count %d for %s", rec.Retry.Attempt, id)
 			}
@@ -258,31 +258,31 @@ func TestFIFOFailureInBatchBlocksOnlyItsGroup(t *testing.T) {
 				t.Errorf("got first event %+v for %s, want a nack", e, id)
 			}
 		}
-		h.cloud.wantEmpty()
+		h.aws.wantEmpty()
 	})
 }
 
 // The next message in a group starts once the previous outcome is recorded, without waiting for the SQS delete.
 func TestFIFOOutcomeIsRecordedBeforeTheNextStarts(t *testing.T) {
-	inFIFOCloud(t, func(t *testing.T, h *harness) {
-		h.cloud.server.Inject(awstest.Delay("PutItem", 10*time.Millisecond, 0))
-		h.cloud.server.Inject(awstest.Delay("DeleteMessageBatch", time.Second, time.Second))
+	withFIFO(t, func(t *testing.T, h *harness) {
+		h.aws.server.Inject(awstest.Delay("PutItem", 10*time.Millisecond, 0))
+		h.aws.server.Inject(awstest.Delay("DeleteMessageBatch", time.Second, time.Second))
 		previous := map[string]string{"a2": "a1", "a3": "a2"}
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if id, ok := previous[op.Key().ID]; ok {
-				h.cloud.wantState(keyOf(id), store.StateCompleted)
+				h.aws.wantState(keyOf(id), store.StateCompleted)
 			}
 			return "done", nil
 		}
-		h.cloud.sendToGroup("a", "a1", "a2", "a3")
+		h.aws.sendToGroup("a", "a1", "a2", "a3")
 		defer h.StartWorker().Stop()
 		elapse(time.Second)
 		h.WantRuns("a3", 1)
 		elapse(time.Minute)
-		if n := h.cloud.server.CallCount("DeleteMessageBatch"); n != 1 {
+		if n := h.aws.server.CallCount("DeleteMessageBatch"); n != 1 {
 			t.Errorf("got %d calls for the three deletes, want 1", n)
 		}
-		h.cloud.wantEmpty()
+		h.aws.wantEmpty()
 	})
 }
 
@@ -291,8 +291,8 @@ func TestFIFOOutcomeIsRecordedBeforeTheNextStarts(t *testing.T) {
 func TestFIFODelayedRetryWaitsInQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHarness(t)
-		r.cloud = newCloud(t, awstest.New(), "work")
-		r.cloud.useFIFO("60", 1000)
+		r.aws = newCloud(t, awstest.New(), "work")
+		r.aws.useFIFO("60", 1000)
 		r.Config.Workers = 2
 		var second time.Time
 		r.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -305,10 +305,10 @@ func TestFIFODelayedRetryWaitsInQueue(t *testing.T) {
 			return "done", nil
 		}
 		began := time.Now()
-		ids := r.cloud.sendToGroup("a", "a1", "a2")
+		ids := r.aws.sendToGroup("a", "a1", "a2")
 		workers := []*worker{r.StartWorker(), r.StartWorker()}
 		elapse(2 * time.Minute)
-		r.cloud.sendToGroup("b", "b1")
+		r.aws.sendToGroup("b", "b1")
 		elapse(time.Second)
 		r.WantRuns("b1", 1)
 		for _, w := range workers {
@@ -316,7 +316,7 @@ func TestFIFODelayedRetryWaitsInQueue(t *testing.T) {
 				t.Errorf("got health %+v, want no messages in flight", h)
 			}
 		}
-		for _, m := range r.cloud.left() {
+		for _, m := range r.aws.left() {
 			if m.ReceiveCount != 1 || m.VisibleAt.Sub(began) < 5*time.Minute {
 				t.Errorf("got %+v, want it hidden by the queue for five minutes", m)
 			}
@@ -333,7 +333,7 @@ func TestFIFODelayedRetryWaitsInQueue(t *testing.T) {
 		if es := r.EventsFor(ids[0]); len(es) != 2 {
 			t.Errorf("got %+v, want two deliveries", es)
 		}
-		r.cloud.wantEmpty()
+		r.aws.wantEmpty()
 	})
 }
 
@@ -384,7 +384,7 @@ func TestFIFOPreservesOrderUnderRandomFaults(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for seed := range basetest.Seeds(t, basetest.SeedCount(1, 3)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			inFIFOCloud(t, func(t *testing.T, h *harness) { fifoRandomFaults(t, h, seed) })
+			withFIFO(t, func(t *testing.T, h *harness) { fifoRandomFaults(t, h, seed) })
 		})
 	}
 }
@@ -406,7 +406,7 @@ func fifoRandomFaults(t *testing.T, h *harness, seed uint64) {
 			awstest.Delay(op, 50*time.Millisecond, 50*time.Millisecond),
 		} {
 			f.Match = func(awstest.Call) bool { return o.d.Chance(0.1) }
-			h.cloud.server.Inject(f)
+			h.aws.server.Inject(f)
 		}
 	}
 	for i := range 12 {
@@ -426,11 +426,11 @@ func fifoRandomFaults(t *testing.T, h *harness, seed uint64) {
 	if len(o.overlapping) > 0 {
 		t.Errorf("%q ran concurrently with another message in the same group", o.overlapping)
 	}
-	if left := h.cloud.left(); len(left) != 0 {
+	if left := h.aws.left(); len(left) != 0 {
 		t.Errorf("got %d messages left in the queue, want none; first: %+v", len(left), left[0])
 	}
 	dead := map[string]bool{} // a set, because a message may be dead-lettered more than once
-	for _, m := range h.cloud.deadLetters() {
+	for _, m := range h.aws.deadLetters() {
 		dead[m.Attributes["Idempotency-Key"]] = true
 	}
 	for _, id := range poison {
@@ -456,9 +456,9 @@ func sendOrdered(h *harness) (want map[string][]string, poison []string) {
 			} else {
 				want[group] = append(want[group], id)
 			}
-			h.cloud.sendToGroup(group, id)
+			h.aws.sendToGroup(group, id)
 			if i%3 == 2 {
-				h.cloud.sendToGroup(group, want[group][0])
+				h.aws.sendToGroup(group, want[group][0])
 			}
 		}
 	}

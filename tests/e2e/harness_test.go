@@ -55,7 +55,7 @@ func inMode(mode store.RecoveryMode) dedupe.Recovery {
 type harness struct {
 	*workertest.Harness
 
-	cloud *cloud
+	aws *fakeAWS
 }
 
 func newHarness(t *testing.T) *harness {
@@ -64,10 +64,10 @@ func newHarness(t *testing.T) *harness {
 	dedupetest.EngineTimeoutsOf(&h.Config.Dedupe).ScanSegments = 2 // The table is small.
 	dedupetest.SlowDownReconciler(&h.Config.Dedupe)
 	h.Open = func() (queue.Source, store.Store) {
-		if h.cloud == nil {
+		if h.aws == nil {
 			return cmp.Or[queue.Source](h.Source, h.Queue), h.Store
 		}
-		return h.cloud.source(), withSeparateCheckpoints(h.cloud.records())
+		return h.aws.source(), withSeparateCheckpoints(h.aws.records())
 	}
 	return h
 }

@@ -20,21 +20,21 @@ import (
 // SQS hides a message for at most twelve hours. A handler that runs longer is still protected by its record's lease, no
 // matter which worker receives the message in the meantime.
 func TestHandlerExceedingVisibilityLimitRunsOnce(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		var log logBuffer
-		h.cloud.access.Logger = slog.New(slog.NewTextHandler(&log, nil))
-		h.cloud.access.VisibilityTimeout = 10 * time.Minute // reduces the number of extension calls
+		h.aws.access.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		h.aws.access.VisibilityTimeout = 10 * time.Minute // reduces the number of extension calls
 		h.Config.Dedupe.Lease = 10 * time.Minute
 		h.Config.Timeout = consumer.NoTimeout
 		h.Handle = workertest.SlowHandler(13 * time.Hour)
-		id := h.cloud.sendKeyed("k", `{"amount":1}`)
+		id := h.aws.sendKeyed("k", `{"amount":1}`)
 		one, two := h.StartWorker(), h.StartWorker()
 		elapse(16 * time.Hour)
 		one.Stop()
 		two.Stop()
 		h.WantRuns("k", 1)
-		h.cloud.wantState(keyOf("k"), store.StateCompleted)
-		h.cloud.wantEmpty()
+		h.aws.wantState(keyOf("k"), store.StateCompleted)
+		h.aws.wantEmpty()
 		var inProgress, replayed int
 		for _, e := range h.EventsFor(id) {
 			switch {
@@ -64,7 +64,7 @@ func TestDelayedRetryWaitsInQueueForAtMostTwelveHours(t *testing.T) {
 		5 * time.Minute: 5 * time.Minute, 24 * time.Hour: 12 * time.Hour,
 	} {
 		t.Run(asked.String(), func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
+			withAWS(t, func(t *testing.T, h *harness) {
 				h.Config.Workers = 1
 				var began, second time.Time
 				h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -78,10 +78,10 @@ func TestDelayedRetryWaitsInQueueForAtMostTwelveHours(t *testing.T) {
 					}
 					return "done", nil
 				}
-				h.cloud.sendKeyed("k", `{"amount":1}`)
+				h.aws.sendKeyed("k", `{"amount":1}`)
 				one, two := h.StartWorker(), h.StartWorker()
 				elapse(2 * time.Minute)
-				h.cloud.sendKeyed("other", `{"amount":1}`)
+				h.aws.sendKeyed("other", `{"amount":1}`)
 				elapse(time.Second)
 				h.WantRuns("other", 1)
 				elapse(time.Second) // Wait for the batched ack to be sent.
@@ -95,7 +95,7 @@ func TestDelayedRetryWaitsInQueueForAtMostTwelveHours(t *testing.T) {
 				if d := second.Sub(began); d < want-time.Minute || d > want+time.Minute {
 					t.Errorf("the second attempt came after %v, want %v", d, want)
 				}
-				h.cloud.wantEmpty()
+				h.aws.wantEmpty()
 			})
 		})
 	}
@@ -104,8 +104,8 @@ func TestDelayedRetryWaitsInQueueForAtMostTwelveHours(t *testing.T) {
 // A message waiting behind a thirteen-hour handler is redelivered after twelve hours, possibly to another worker. The
 // first worker must not run its expired delivery.
 func TestExpiredDeliveryBehindLongHandlerDoesNotRun(t *testing.T) {
-	inFIFOCloud(t, func(t *testing.T, h *harness) {
-		h.cloud.access.VisibilityTimeout = 10 * time.Minute // reduces the number of extension calls
+	withFIFO(t, func(t *testing.T, h *harness) {
+		h.aws.access.VisibilityTimeout = 10 * time.Minute // reduces the number of extension calls
 		h.Config.Dedupe.Lease = 10 * time.Minute
 		h.Config.Timeout = consumer.NoTimeout
 		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -114,14 +114,14 @@ func TestExpiredDeliveryBehindLongHandlerDoesNotRun(t *testing.T) {
 			}
 			return "done", nil
 		}
-		ids := h.cloud.sendToGroup("g", "a", "b", "c")
+		ids := h.aws.sendToGroup("g", "a", "b", "c")
 		one := h.StartWorker()
 		elapse(11*time.Hour + 30*time.Minute)
 		two := h.StartWorker()
 		elapse(3 * time.Hour)
 		one.Stop()
 		two.Stop()
-		h.cloud.wantEmpty()
+		h.aws.wantEmpty()
 		for _, id := range []string{"b", "c"} {
 			h.WantRuns(id, 1)
 		}

@@ -92,30 +92,30 @@ func (h *harness) wantLeaseLost(id string) {
 func TestStalledWorkerCannotChangeRecordAfterReconciliation(t *testing.T) {
 	for name, wakes := range resumeBehaviors() {
 		t.Run(name, func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
+			withAWS(t, func(t *testing.T, h *harness) {
 				s := &stallScenario{newBank(), make(chan struct{}), wakes, 0}
 				h.Config.Recovery = s.recovery()
 				h.Handle = s.handle(h)
-				id := h.cloud.sendKeyed("k", `{"amount":1}`)
+				id := h.aws.sendKeyed("k", `{"amount":1}`)
 				a, plug := h.startDisconnectable()
 				elapse(time.Second)
 				plug.disconnect()
 				b := h.StartWorker()
 				elapse(10 * time.Minute)
-				before := h.cloud.wantState(keyOf("k"), store.StateCompleted)
+				before := h.aws.wantState(keyOf("k"), store.StateCompleted)
 				plug.reconnect()
 				close(s.woken)
 				elapse(10 * time.Minute)
 				a.Stop()
 				b.Stop()
-				rec := h.cloud.wantState(keyOf("k"), store.StateCompleted)
+				rec := h.aws.wantState(keyOf("k"), store.StateCompleted)
 				if rec.Revision != before.Revision || rec.Result == nil || string(rec.Result.Body) != `"RB"` {
 					t.Errorf("got record %+v, want it unchanged since worker B completed it", rec)
 				}
 				h.wantLeaseLost(id)
 				h.WantRuns("k", 2)
 				s.bank.wantEffects(t, "k", 1)
-				h.cloud.wantEmpty()
+				h.aws.wantEmpty()
 			})
 		})
 	}
@@ -129,26 +129,26 @@ func TestStalledWorkerCannotChangeRecordAfterReconciliation(t *testing.T) {
 func TestStalledAttemptDoesNotAffectRetryInSameProcess(t *testing.T) {
 	for name, wakes := range resumeBehaviors() {
 		t.Run(name, func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
+			withAWS(t, func(t *testing.T, h *harness) {
 				s := &stallScenario{newBank(), make(chan struct{}), wakes, 20 * time.Minute}
 				h.Config.Recovery = s.recovery()
 				h.Config.Reconciler.ScanInterval,
 					dedupetest.EngineTimeoutsOf(&h.Config.Dedupe).ScanSegments = time.Minute, 1
 				h.Handle = s.handle(h)
-				id := h.cloud.sendKeyed("k", `{"amount":1}`)
+				id := h.aws.sendKeyed("k", `{"amount":1}`)
 				first, plug := h.startDisconnectable()
 				elapse(time.Second)
 				plug.disconnect()
 				second := h.StartWorker()
 				elapse(10 * time.Minute)
-				before := h.cloud.wantState(keyOf("k"), store.StateInProgress)
+				before := h.aws.wantState(keyOf("k"), store.StateInProgress)
 				if before.Retry.Attempt != 2 {
 					t.Fatalf("attempt %d is in progress, want the second", before.Retry.Attempt)
 				}
 				plug.reconnect()
 				close(s.woken)
 				elapse(2 * time.Minute)
-				after := h.cloud.wantState(keyOf("k"), store.StateInProgress)
+				after := h.aws.wantState(keyOf("k"), store.StateInProgress)
 				if after.Lease.Owner != before.Lease.Owner || after.Retry.Attempt != 2 ||
 					after.Lease.Fence != before.Lease.Fence || after.Lease.LockedUntil.Before(time.Now()) {
 					t.Errorf("got record %+v, want the second attempt to still hold a valid lease", after)
@@ -156,7 +156,7 @@ func TestStalledAttemptDoesNotAffectRetryInSameProcess(t *testing.T) {
 				elapse(20 * time.Minute)
 				first.Stop()
 				second.Stop()
-				rec := h.cloud.wantState(keyOf("k"), store.StateCompleted)
+				rec := h.aws.wantState(keyOf("k"), store.StateCompleted)
 				if rec.Result == nil || string(rec.Result.Body) != `"RB"` {
 					t.Errorf("got result %+v, want the second attempt's result", rec.Result)
 				}
@@ -166,7 +166,7 @@ func TestStalledAttemptDoesNotAffectRetryInSameProcess(t *testing.T) {
 				if n := s.bank.lookupCount("k"); n != 1 {
 					t.Errorf("got %d lookups, want only the one before the second attempt", n)
 				}
-				h.cloud.wantEmpty()
+				h.aws.wantEmpty()
 			})
 		})
 	}
@@ -186,7 +186,7 @@ func TestReconcilerIgnoresLongJobWithValidLease(t *testing.T) {
 		{store.NoRerun, 25 * time.Second},
 	} {
 		t.Run(fmt.Sprintf("%v, pauses of %v", c.mode, c.pause), func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
+			withAWS(t, func(t *testing.T, h *harness) {
 				const n = 5
 				b := newBank()
 				recovery := b.voids(11 * time.Second) // A short maxLatency lets the reconciler act sooner.
@@ -194,7 +194,7 @@ func TestReconcilerIgnoresLongJobWithValidLease(t *testing.T) {
 				if c.mode == store.RerunUnlessStarted {
 					h.Config.Recovery = recovery
 				}
-				h.cloud.access.VisibilityTimeout = 2 * time.Minute // long enough to outlast each disconnection
+				h.aws.access.VisibilityTimeout = 2 * time.Minute // long enough to outlast each disconnection
 				dedupetest.EngineTimeoutsOf(&h.Config.Dedupe).AttentionPollInterval = 15 * time.Second
 				h.Config.Reconciler.ScanInterval = 15 * time.Second
 				h.Config.Reconciler.Observe = func(_ context.Context, e reconcile.Event) {
@@ -206,13 +206,13 @@ func TestReconcilerIgnoresLongJobWithValidLease(t *testing.T) {
 					return b.payThen(ctx, op, func() error { return wait(ctx, 10*time.Minute) })
 				}
 				for i := range n {
-					h.cloud.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
+					h.aws.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
 				}
 				busy, plug := h.startDisconnectable()
 				elapse(5 * time.Second)
 				for i := range n {
 					// Send duplicates so that the other worker reports these records to its reconciler.
-					h.cloud.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
+					h.aws.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
 				}
 				idle := h.StartWorker()
 				if c.mode != store.RerunUnlessStarted { // These workers have no reconciler of their own.
@@ -233,7 +233,7 @@ func TestReconcilerIgnoresLongJobWithValidLease(t *testing.T) {
 					id := fmt.Sprint("k", i)
 					h.WantRuns(id, 1)
 					b.wantEffects(t, id, 1)
-					rec := h.cloud.wantState(keyOf(id), store.StateCompleted)
+					rec := h.aws.wantState(keyOf(id), store.StateCompleted)
 					if rec.Retry.Attempt != 1 || rec.Downstream.VoidGeneration != 0 {
 						t.Errorf("%s: got attempt %d and void generation %d, want 1 and 0",
 							id, rec.Retry.Attempt, rec.Downstream.VoidGeneration)
@@ -244,7 +244,7 @@ func TestReconcilerIgnoresLongJobWithValidLease(t *testing.T) {
 						}
 					}
 				}
-				h.cloud.wantEmpty()
+				h.aws.wantEmpty()
 			})
 		})
 	}

@@ -25,23 +25,23 @@ import (
 func TestContextCauseTellsExpiredLeaseFromLostLease(t *testing.T) {
 	outage := func(d time.Duration) func(*harness) {
 		return func(h *harness) {
-			defer h.cloud.server.Inject(awstest.FailBefore("PutItem",
+			defer h.aws.server.Inject(awstest.FailBefore("PutItem",
 				http.StatusInternalServerError, "InternalServerError"))()
 			elapse(d)
 		}
 	}
 	takeover := func(h *harness) {
-		rec := h.cloud.record(keyOf("k"))
+		rec := h.aws.record(keyOf("k"))
 		expect := store.AtRevision(rec.Revision)
 		rec.Lease.Owner, rec.Revision = "another", "another"
-		if _, err := h.cloud.records().CompareAndSwap(h.T.Context(), rec.Key, expect, rec); err != nil {
+		if _, err := h.aws.records().CompareAndSwap(h.T.Context(), rec.Key, expect, rec); err != nil {
 			h.T.Error(err)
 		}
 	}
 	for want, trouble := range map[error]func(*harness){
 		nil: outage(5 * time.Second), dedupe.ErrLeaseExpired: outage(20 * time.Second), dedupe.ErrLeaseLost: takeover,
 	} {
-		inCloud(t, func(t *testing.T, h *harness) {
+		withAWS(t, func(t *testing.T, h *harness) {
 			var log logBuffer
 			h.Config.Dedupe.Lease, h.Config.Logger = 10*time.Second, slog.New(slog.NewTextHandler(&log, nil))
 			causes := make(chan error, 2)
@@ -49,7 +49,7 @@ func TestContextCauseTellsExpiredLeaseFromLostLease(t *testing.T) {
 				causes <- wait(ctx, 30*time.Second)
 				return "done", nil
 			}
-			h.cloud.sendKeyed("k", `{"amount":1}`)
+			h.aws.sendKeyed("k", `{"amount":1}`)
 			w := h.StartWorker()
 			elapse(11 * time.Second)
 			trouble(h)
@@ -64,15 +64,15 @@ func TestContextCauseTellsExpiredLeaseFromLostLease(t *testing.T) {
 
 // Someone mistakes the record for a stuck lock and deletes it while the handler is running.
 func TestDeletingInProgressRecordDoesNotRerunHandler(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		h.Config.Recovery = dedupe.AtMostOnce()
 		h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			return "paid", wait(ctx, 10*time.Second)
 		}
-		h.cloud.sendKeyed("k", `{"amount":1}`)
+		h.aws.sendKeyed("k", `{"amount":1}`)
 		w := h.StartWorker()
 		elapse(5 * time.Second)
-		if _, err := h.cloud.dynamo.DeleteItem(t.Context(), &dynamodb.DeleteItemInput{
+		if _, err := h.aws.dynamo.DeleteItem(t.Context(), &dynamodb.DeleteItemInput{
 			TableName: aws.String(table),
 			Key:       map[string]types.AttributeValue{"id": &types.AttributeValueMemberS{Value: keyOf("k").StoreID()}},
 		}); err != nil {
@@ -87,21 +87,21 @@ func TestDeletingInProgressRecordDoesNotRerunHandler(t *testing.T) {
 // The worker crashes after sending the dead letter but before deleting the original message. The redelivery must not
 // reset the attempt count, but a newly sent copy does.
 func TestRedriveResetsAttemptsButRedeliveryDoesNot(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		h.Config.Dedupe.MaxAttempts = 2
 		h.Handle = workertest.HandlerFailingWith(dedupe.NotCommitted(errPlain))
-		h.cloud.sendKeyed("k", `{"amount":1}`)
+		h.aws.sendKeyed("k", `{"amount":1}`)
 		w, plug := h.startDisconnectable()
 		die := func(context.Context, awstest.Call) { plug.disconnect(); w.Cancel() }
-		h.cloud.server.Inject(awstest.Fault{Operation: "SendMessage", Times: 1, After: die})
+		h.aws.server.Inject(awstest.Fault{Operation: "SendMessage", Times: 1, After: die})
 		t.Log("the worker exited:", <-w.Done)
 		h.RunWorkerFor(5 * time.Minute)
 		h.WantRuns("k", 2)
-		h.cloud.wantDead(deadletter.Exhausted, `{"amount":1}`)
-		if left := h.cloud.left(); len(left) != 0 {
+		h.aws.wantDead(deadletter.Exhausted, `{"amount":1}`)
+		if left := h.aws.left(); len(left) != 0 {
 			t.Errorf("%d messages are left in the queue, want none", len(left))
 		}
-		h.cloud.sendKeyed("k", `{"amount":1}`)
+		h.aws.sendKeyed("k", `{"amount":1}`)
 		h.RunWorkerFor(5 * time.Minute)
 		h.WantRuns("k", 4)
 	})

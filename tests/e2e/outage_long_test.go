@@ -12,12 +12,12 @@ import (
 
 func TestHourLongOutageDoesNotDeadLetterOrConsumeAttempts(t *testing.T) {
 	for _, n := range []int{1, 40} {
-		inCloud(t, func(t *testing.T, r *harness) {
+		withAWS(t, func(t *testing.T, r *harness) {
 			var log logBuffer
 			r.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 			o, began := r.StartProviderOutage(time.Hour), time.Now()
-			r.cloud.setMaxReceives(5)
-			r.cloud.sendMany("k", n)
+			r.aws.setMaxReceives(5)
+			r.aws.sendMany("k", n)
 			w := r.StartWorker()
 			defer w.Stop()
 			elapse(30*time.Minute + 7*time.Second) // between two probes
@@ -26,7 +26,7 @@ func TestHourLongOutageDoesNotDeadLetterOrConsumeAttempts(t *testing.T) {
 				t.Errorf("got %+v, want a ready worker with %d messages waiting for the provider", h, n)
 			}
 			o.WantRecovery(n, 700)
-			r.cloud.wantEmpty()
+			r.aws.wantEmpty()
 			if h := w.Health(); h.ProviderErr != nil || h.Waiting != 0 {
 				t.Errorf("got %+v, want no provider error and no waiting messages", h)
 			}

@@ -17,15 +17,15 @@ import (
 
 func TestOutageKeepsFIFOGroupsInOrder(t *testing.T) {
 	basetest.SkipIfShort(t)
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		o := h.StartProviderOutage(time.Hour)
-		h.cloud.useFIFO("300", 1) // A single nack would dead-letter the message.
+		h.aws.useFIFO("300", 1) // A single nack would dead-letter the message.
 		for g := range strings.SplitSeq("abcdefghijkl", "") {
-			h.cloud.sendToGroup(g, g+"1", g+"2", g+"3")
+			h.aws.sendToGroup(g, g+"1", g+"2", g+"3")
 		}
 		defer h.StartWorker().Stop()
 		o.WantRecovery(36, 600)
-		h.cloud.wantEmpty()
+		h.aws.wantEmpty()
 		slices.SortStableFunc(o.Paid, func(a, b string) int { return cmp.Compare(a[0], b[0]) })
 		if !slices.IsSorted(o.Paid) {
 			t.Errorf("got %v, want each group in order", o.Paid)
@@ -49,8 +49,8 @@ func TestOutageOnKafkaSurvivesARebalance(t *testing.T) {
 // A worker that is shutting down still has a poll in flight, and requeues any message that the poll returns. The
 // message must not use up its receives by passing from one such worker to the next.
 func TestMessageDoesNotBounceBetweenStoppingWorkers(t *testing.T) {
-	inCloud(t, func(_ *testing.T, h *harness) {
-		h.cloud.setMaxReceives(5)
+	withAWS(t, func(_ *testing.T, h *harness) {
+		h.aws.setMaxReceives(5)
 		for range 8 {
 			w := h.StartWorker()
 			defer w.Stop()
@@ -58,10 +58,10 @@ func TestMessageDoesNotBounceBetweenStoppingWorkers(t *testing.T) {
 			w.Cancel()
 		}
 		elapse(time.Second)
-		h.cloud.sendKeyed("k", `{}`)
+		h.aws.sendKeyed("k", `{}`)
 		elapse(time.Second)
 		h.RunWorkerFor(30 * time.Second)
-		h.cloud.wantEmpty()
+		h.aws.wantEmpty()
 	})
 }
 
@@ -69,15 +69,15 @@ func TestMessageDoesNotBounceBetweenStoppingWorkers(t *testing.T) {
 func TestRollingRestartDuringOutageDoesNotDeadLetter(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for maxReceives, restarts := range map[int]int{2: 1, 5: 8} {
-		inCloud(t, func(_ *testing.T, h *harness) {
-			h.cloud.setMaxReceives(maxReceives)
+		withAWS(t, func(_ *testing.T, h *harness) {
+			h.aws.setMaxReceives(maxReceives)
 			h.StartProviderOutage(10 * time.Minute)
-			h.cloud.sendMany("k", 3)
+			h.aws.sendMany("k", 3)
 			for range restarts {
 				h.RunWorkerFor(10 * time.Second)
 			}
 			h.RunWorkerFor(30 * time.Minute)
-			h.cloud.wantEmpty()
+			h.aws.wantEmpty()
 		})
 	}
 }
@@ -90,12 +90,12 @@ func TestSingleUnavailableMessageIsRetriedSoonAfterOutage(t *testing.T) {
 	for outage, grace := range map[time.Duration]time.Duration{
 		3 * time.Minute: 2 * time.Minute, 3 * time.Hour: 70 * time.Minute,
 	} {
-		inCloud(t, func(t *testing.T, h *harness) {
-			h.cloud.setMaxReceives(100)
+		withAWS(t, func(t *testing.T, h *harness) {
+			h.aws.setMaxReceives(100)
 			h.Config.Dedupe.MaxAttempts = 25
-			id := h.cloud.sendKeyed("k", `{}`)
+			id := h.aws.sendKeyed("k", `{}`)
 			for range 20 {
-				h.cloud.hide(t, id, time.Second)
+				h.aws.hide(t, id, time.Second)
 				elapse(2 * time.Second)
 			}
 			back := time.Now().Add(outage)
@@ -107,18 +107,18 @@ func TestSingleUnavailableMessageIsRetriedSoonAfterOutage(t *testing.T) {
 			}
 			w := h.StartWorker()
 			for i := 0; time.Since(back) < grace; i++ {
-				h.cloud.sendKeyed(fmt.Sprint("other", i), `{}`)
+				h.aws.sendKeyed(fmt.Sprint("other", i), `{}`)
 				elapse(15 * time.Second)
 			}
 			w.Stop()
-			h.cloud.wantEmpty()
+			h.aws.wantEmpty()
 		})
 	}
 }
 
 func TestOutageInFingerprintInputDoesNotConsumeReceives(t *testing.T) {
-	inCloud(t, func(_ *testing.T, h *harness) {
-		h.cloud.setMaxReceives(1)
+	withAWS(t, func(_ *testing.T, h *harness) {
+		h.aws.setMaxReceives(1)
 		back := time.Now().Add(10 * time.Minute)
 		h.Config.FingerprintInput = func(context.Context, *queue.Message) (any, error) {
 			if time.Now().Before(back) {
@@ -126,15 +126,15 @@ func TestOutageInFingerprintInputDoesNotConsumeReceives(t *testing.T) {
 			}
 			return "payload", nil
 		}
-		h.cloud.sendMany("k", 3)
+		h.aws.sendMany("k", 3)
 		h.RunWorkerFor(10*time.Minute + 20*time.Second)
-		h.cloud.wantEmpty()
+		h.aws.wantEmpty()
 	})
 }
 
 func TestRetryAfterFromFingerprintInputIsHonored(t *testing.T) {
-	inCloud(t, func(_ *testing.T, h *harness) {
-		h.cloud.setMaxReceives(2)
+	withAWS(t, func(_ *testing.T, h *harness) {
+		h.aws.setMaxReceives(2)
 		back := time.Now().Add(time.Minute)
 		h.Config.FingerprintInput = func(context.Context, *queue.Message) (any, error) {
 			if wait := time.Until(back); wait > 0 {
@@ -142,17 +142,17 @@ func TestRetryAfterFromFingerprintInputIsHonored(t *testing.T) {
 			}
 			return "payload", nil
 		}
-		h.cloud.sendKeyed("k", `{}`)
+		h.aws.sendKeyed("k", `{}`)
 		h.RunWorkerFor(70 * time.Second)
-		h.cloud.wantEmpty()
+		h.aws.wantEmpty()
 	})
 }
 
 // A worker parks redelivered messages while its retries are failing. Here the last failure is minutes old and the
 // redeliveries are long jobs abandoned by another process, so the worker must take only as many as it can run.
 func TestOldFailureDoesNotMakeAWorkerHoardRedeliveries(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
-		h.cloud.setMaxReceives(5)
+	withAWS(t, func(t *testing.T, h *harness) {
+		h.aws.setMaxReceives(5)
 		h.Config.Workers, h.Config.Dedupe.MaxAttempts = 1, 2
 		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if strings.HasPrefix(op.Key().ID, "bad") {
@@ -160,16 +160,16 @@ func TestOldFailureDoesNotMakeAWorkerHoardRedeliveries(t *testing.T) {
 			}
 			return "done", wait(ctx, 5*time.Minute)
 		}
-		h.cloud.sendKeyed("bad", `{}`)
+		h.aws.sendKeyed("bad", `{}`)
 		w := h.StartWorker()
 		defer w.Stop()
 		elapse(5 * time.Minute)
 		w.Pause()
 		elapse(time.Minute)
 		for i := range 6 {
-			h.cloud.sendKeyed(fmt.Sprint("slow", i), `{}`)
+			h.aws.sendKeyed(fmt.Sprint("slow", i), `{}`)
 		}
-		other := h.cloud.source()
+		other := h.aws.source()
 		if _, err := other.Receive(t.Context(), 6); err != nil || other.Close(t.Context()) != nil {
 			t.Fatal("the other process failed:", err)
 		}

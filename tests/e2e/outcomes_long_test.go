@@ -67,7 +67,7 @@ func outcomes() map[string]outcomeCase {
 // Reported elsewhere: a timeout was recorded as a failure, and the retry paid twice.
 // https://github.com/aws-samples/sample-agentcore-cloudfront-x402-payments/issues/40
 func TestAmbiguousErrorsAreReconciledWithoutPayingTwice(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		b, all := newBank(), outcomes()
 		h.Config.Recovery = b.lookup(10 * time.Minute)
 		h.Config.Backoff, h.Config.MaxBackoff = time.Second, time.Second
@@ -82,17 +82,17 @@ func TestAmbiguousErrorsAreReconciledWithoutPayingTwice(t *testing.T) {
 			return chargeReturning(ctx, op, o.err)
 		}
 		for id := range all {
-			h.cloud.sendKeyed(id, `{"amount":1}`)
+			h.aws.sendKeyed(id, `{"amount":1}`)
 		}
 		w := h.StartWorker()
 		elapse(time.Minute)
 		for id := range all {
-			h.cloud.sendKeyed(id, `{"amount":1}`) // a duplicate
+			h.aws.sendKeyed(id, `{"amount":1}`) // a duplicate
 		}
 		elapse(4 * time.Minute)
 		for id, o := range all {
 			h.WantRuns(id, o.runs)
-			h.cloud.wantState(keyOf(id), o.before)
+			h.aws.wantState(keyOf(id), o.before)
 		}
 		elapse(3 * time.Hour)
 		w.Stop()
@@ -101,17 +101,17 @@ func TestAmbiguousErrorsAreReconciledWithoutPayingTwice(t *testing.T) {
 			if o.before == store.StateFailed {
 				failed++
 				b.wantEffects(t, id, 0)
-				h.cloud.wantState(keyOf(id), store.StateFailed)
+				h.aws.wantState(keyOf(id), store.StateFailed)
 				continue
 			}
 			b.wantEffects(t, id, 1)
-			h.cloud.wantState(keyOf(id), store.StateCompleted)
+			h.aws.wantState(keyOf(id), store.StateCompleted)
 			h.WantRuns(id, 2) // The second run either pays or skips the step because the lookup found the payment.
 		}
-		if got := len(h.cloud.left()); got != 0 {
+		if got := len(h.aws.left()); got != 0 {
 			t.Errorf("%d messages are left, want none", got)
 		}
-		if got := len(h.cloud.deadLetters()); got != 2*failed {
+		if got := len(h.aws.deadLetters()); got != 2*failed {
 			t.Errorf("%d dead letters, want the %d failed ones and their copies", got, failed)
 		}
 	})

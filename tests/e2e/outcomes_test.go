@@ -21,7 +21,7 @@ import (
 // Reported elsewhere: a transient failure was replayed for a day.
 // https://github.com/C-Address-Onboarding-Bridge/C-Address-Onboarding-Bridge-Backend/issues/380
 func TestTransientFailureIsRetriedAndPermanentFailureIsReplayed(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		h.Config.Recovery = dedupetest.RecoveryWithoutLookups()
 		h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 			switch {
@@ -33,36 +33,36 @@ func TestTransientFailureIsRetriedAndPermanentFailureIsReplayed(t *testing.T) {
 			return "", dedupe.NotCommitted(errPlain)
 		}
 		for range 3 {
-			h.cloud.sendKeyed("transient", `{"amount":1}`)
-			h.cloud.sendKeyed("declined", `{"amount":1}`)
+			h.aws.sendKeyed("transient", `{"amount":1}`)
+			h.aws.sendKeyed("declined", `{"amount":1}`)
 		}
 		w := h.StartWorker()
 		elapse(10 * time.Minute)
 		h.WantRuns("transient", 2)
-		h.cloud.wantState(keyOf("transient"), store.StateCompleted)
+		h.aws.wantState(keyOf("transient"), store.StateCompleted)
 		h.WantRuns("declined", 1)
-		h.cloud.wantState(keyOf("declined"), store.StateFailed)
-		if l, d := len(h.cloud.left()), len(h.cloud.deadLetters()); l != 0 || d != 3 {
+		h.aws.wantState(keyOf("declined"), store.StateFailed)
+		if l, d := len(h.aws.left()), len(h.aws.deadLetters()); l != 0 || d != 3 {
 			t.Fatalf("%d messages left and %d dead letters, want 0 and 3", l, d)
 		}
-		h.cloud.redrive()
+		h.aws.redrive()
 		elapse(time.Minute)
 		h.WantRuns("declined", 1)
-		for _, m := range h.cloud.deadLetters() {
-			h.cloud.wantDead(deadletter.Failed, m.Body)
+		for _, m := range h.aws.deadLetters() {
+			h.aws.wantDead(deadletter.Failed, m.Body)
 		}
 		w.Stop()
 	})
 }
 
 func TestReplayedFailureIsMarkedAsSkipped(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		h.Handle = workertest.HandlerFailingWith(dedupe.Permanent(errPlain))
 		defer h.StartWorker().Stop()
 		for i, want := range []bool{false, true} {
-			id := h.cloud.sendKeyed("k", `{"amount":1}`)
+			id := h.aws.sendKeyed("k", `{"amount":1}`)
 			elapse(time.Minute)
-			got, deadLetter := h.FirstEvent(id).Skipped, fmt.Sprint(h.cloud.deadLetters()[i].Attributes)
+			got, deadLetter := h.FirstEvent(id).Skipped, fmt.Sprint(h.aws.deadLetters()[i].Attributes)
 			if got != want || strings.Contains(deadLetter, `"skipped":true`) != want {
 				t.Errorf("got Skipped %v and the dead letter %s, want %v in both", got, deadLetter, want)
 			}
@@ -88,7 +88,7 @@ func TestRetryDependsOnRecoveryModeUnlessErrorIsNotCommitted(t *testing.T) {
 		{store.RerunUnlessStarted, fmt.Errorf("wrapped: %w", dedupe.NotCommitted(errPlain)), store.StateCompleted, 2},
 	} {
 		t.Run(fmt.Sprint(c.mode, c.state), func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
+			withAWS(t, func(t *testing.T, h *harness) {
 				h.Config.Recovery = inMode(c.mode)
 				h.Config.Dedupe.Lease, h.Config.Dedupe.Window = 40*time.Second, 20*24*time.Hour
 				h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
@@ -97,10 +97,10 @@ func TestRetryDependsOnRecoveryModeUnlessErrorIsNotCommitted(t *testing.T) {
 					}
 					return chargeReturning(ctx, op, nil)
 				}
-				h.cloud.sendKeyed("k", `{"amount":1}`)
+				h.aws.sendKeyed("k", `{"amount":1}`)
 				h.RunWorkerFor(10 * time.Minute)
 				h.WantRuns("k", c.runs)
-				rec := h.cloud.wantState(keyOf("k"), c.state)
+				rec := h.aws.wantState(keyOf("k"), c.state)
 				if rec.Retry.Attempt != c.runs {
 					t.Errorf("got %d attempts, want %d", rec.Retry.Attempt, c.runs)
 				}
@@ -113,7 +113,7 @@ func TestRetryDependsOnRecoveryModeUnlessErrorIsNotCommitted(t *testing.T) {
 // of that message.
 // Reported elsewhere: a panic killed the worker, or recurred forever. https://github.com/writer/cerebro/issues/362
 func TestHandlerPanicAffectsOnlyItsOwnMessage(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		var log logBuffer
 		h.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		h.Config.Workers, h.Config.Dedupe.MaxAttempts = 3, 2
@@ -125,22 +125,22 @@ func TestHandlerPanicAffectsOnlyItsOwnMessage(t *testing.T) {
 			return "done", nil
 		}
 		for i := range 5 {
-			h.cloud.sendKeyed(fmt.Sprint("k", i+1), `{"amount":`+workertest.SecretCard+`}`)
+			h.aws.sendKeyed(fmt.Sprint("k", i+1), `{"amount":`+workertest.SecretCard+`}`)
 		}
 		w := h.StartWorker()
 		elapse(time.Minute)
-		extends := h.cloud.server.CallCount("ChangeMessageVisibilityBatch")
+		extends := h.aws.server.CallCount("ChangeMessageVisibilityBatch")
 		elapse(time.Minute)
-		if n := h.cloud.server.CallCount("ChangeMessageVisibilityBatch"); n != extends {
+		if n := h.aws.server.CallCount("ChangeMessageVisibilityBatch"); n != extends {
 			t.Errorf("%d visibility calls after all messages were settled, want none", n-extends)
 		}
 		w.Stop()
 		for _, id := range []string{"k1", "k2", "k4", "k5"} {
 			h.WantRuns(id, 1)
-			h.cloud.wantState(keyOf(id), store.StateCompleted)
+			h.aws.wantState(keyOf(id), store.StateCompleted)
 		}
 		h.WantRuns("k3", 2)
-		m := h.cloud.wantDead(deadletter.Exhausted, `{"amount":`+workertest.SecretCard+`}`)
+		m := h.aws.wantDead(deadletter.Exhausted, `{"amount":`+workertest.SecretCard+`}`)
 		for name, v := range m.Attributes {
 			if strings.HasPrefix(name, "Claimonce-") && strings.Contains(v, workertest.SecretCard) {
 				t.Errorf("attribute %s contains the payload: %q", name, v)
@@ -149,7 +149,7 @@ func TestHandlerPanicAffectsOnlyItsOwnMessage(t *testing.T) {
 		if s := log.String(); strings.Contains(s, workertest.SecretCard) || !strings.Contains(s, "outcomes_test.go") {
 			t.Errorf("want the stack in the log, and no payload: %s", s)
 		}
-		if got := h.cloud.left(); len(got) != 0 {
+		if got := h.aws.left(); len(got) != 0 {
 			t.Errorf("%d messages left", len(got))
 		}
 	})

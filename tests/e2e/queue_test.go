@@ -27,7 +27,7 @@ import (
 // Reported elsewhere: a handler outlived the visibility timeout, and a second one started.
 // https://github.com/JasperFx/wolverine/issues/4019
 func TestRedeliveryIsRequeuedWhileHandlerIsRunning(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		var overlaps atomic.Int32
 		h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			if overlaps.Add(1) > 1 {
@@ -39,8 +39,8 @@ func TestRedeliveryIsRequeuedWhileHandlerIsRunning(t *testing.T) {
 		// Reject every extension so that the 30 s visibility timeout expires. Nacks still succeed.
 		reject := awstest.FailBefore("ChangeMessageVisibilityBatch", http.StatusInternalServerError, "InternalError")
 		reject.Match = func(c awstest.Call) bool { return strings.Contains(string(c.Body), `"VisibilityTimeout":30`) }
-		h.cloud.server.Inject(reject)
-		id := h.cloud.sendKeyed("k", `{"amount":1}`)
+		h.aws.server.Inject(reject)
+		id := h.aws.sendKeyed("k", `{"amount":1}`)
 		one, two := h.StartWorker(), h.StartWorker()
 		elapse(45 * time.Second)
 		es := h.EventsFor(id)
@@ -52,7 +52,7 @@ func TestRedeliveryIsRequeuedWhileHandlerIsRunning(t *testing.T) {
 		one.Stop()
 		two.Stop()
 		h.WantRuns("k", 1)
-		h.cloud.wantEmpty()
+		h.aws.wantEmpty()
 	})
 }
 
@@ -64,32 +64,32 @@ func TestRedeliveryIsRequeuedWhileHandlerIsRunning(t *testing.T) {
 func TestMessageOfCrashedWorkerIsKeptUntilOperationFinishes(t *testing.T) {
 	for _, mode := range []store.RecoveryMode{store.Rerun, store.RerunUnlessStarted, store.NoRerun} {
 		t.Run(mode.String(), func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
+			withAWS(t, func(t *testing.T, h *harness) {
 				h.Config.Recovery = inMode(mode)
 				claimAndCrash(t, h, "k")
-				id := h.cloud.sendKeyed("k", `{"amount":1}`)
+				id := h.aws.sendKeyed("k", `{"amount":1}`)
 				w := h.StartWorker()
 				elapse(50 * time.Second)
 				h.WantRuns("k", 0)
 				if e := h.FirstEvent(id); e.Disposition != queue.Nacked || e.Outcome != outcome.InProgress {
 					t.Errorf("got %+v, want it in progress", e)
 				}
-				if n := h.cloud.server.CallCount("DeleteMessageBatch"); n != 0 || len(h.cloud.left()) != 1 {
-					t.Errorf("%d deletes, %d messages left, want the message kept", n, len(h.cloud.left()))
+				if n := h.aws.server.CallCount("DeleteMessageBatch"); n != 0 || len(h.aws.left()) != 1 {
+					t.Errorf("%d deletes, %d messages left, want the message kept", n, len(h.aws.left()))
 				}
 				elapse(5 * time.Minute)
 				w.Stop()
 				if mode == store.NoRerun {
 					h.WantRuns("k", 0)
-					h.cloud.wantState(keyOf("k"), store.StateUnknown)
-					if len(h.cloud.left()) != 1 {
+					h.aws.wantState(keyOf("k"), store.StateUnknown)
+					if len(h.aws.left()) != 1 {
 						t.Error("the message is gone although its outcome is unknown")
 					}
 					return
 				}
 				h.WantRuns("k", 1)
-				h.cloud.wantState(keyOf("k"), store.StateCompleted)
-				h.cloud.wantEmpty()
+				h.aws.wantState(keyOf("k"), store.StateCompleted)
+				h.aws.wantEmpty()
 			})
 		})
 	}
@@ -114,13 +114,13 @@ func claimAndCrash(t *testing.T, h *harness, id string) {
 // Reported elsewhere: success was recorded only after the delete, which failed.
 // https://github.com/suredone/qdone/pull/115
 func TestRedeliveryAfterFailedDeleteIsSkipped(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
-		remove := h.cloud.server.Inject(awstest.FailBefore("DeleteMessageBatch",
+	withAWS(t, func(t *testing.T, h *harness) {
+		remove := h.aws.server.Inject(awstest.FailBefore("DeleteMessageBatch",
 			http.StatusServiceUnavailable, "ServiceUnavailable"))
-		id := h.cloud.sendKeyed("k", `{"amount":1}`)
+		id := h.aws.sendKeyed("k", `{"amount":1}`)
 		w := h.StartWorker()
 		elapse(10 * time.Second)
-		h.cloud.wantState(keyOf("k"), store.StateCompleted)
+		h.aws.wantState(keyOf("k"), store.StateCompleted)
 		elapse(30 * time.Second)
 		remove()
 		elapse(2 * time.Minute)
@@ -130,21 +130,21 @@ func TestRedeliveryAfterFailedDeleteIsSkipped(t *testing.T) {
 		if len(es) < 2 || es[0].Err == nil || !es[len(es)-1].Skipped {
 			t.Errorf("got %+v, want a failed delete, then a replay", es)
 		}
-		if rec := h.cloud.record(keyOf("k")); rec.Retry.Attempt != 1 {
+		if rec := h.aws.record(keyOf("k")); rec.Retry.Attempt != 1 {
 			t.Errorf("got %d attempts, want 1", rec.Retry.Attempt)
 		}
-		h.cloud.wantEmpty()
+		h.aws.wantEmpty()
 	})
 }
 
 // If the response to a delete is lost, retrying the delete is harmless.
 func TestLostDeleteResponseIsHarmless(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
-		h.cloud.server.Inject(awstest.DropResponse("DeleteMessageBatch").Once())
-		h.cloud.sendKeyed("k", `{"amount":1}`)
+	withAWS(t, func(t *testing.T, h *harness) {
+		h.aws.server.Inject(awstest.DropResponse("DeleteMessageBatch").Once())
+		h.aws.sendKeyed("k", `{"amount":1}`)
 		h.RunWorkerFor(time.Minute)
 		h.WantRuns("k", 1)
-		h.cloud.wantEmpty()
+		h.aws.wantEmpty()
 	})
 }
 
@@ -152,10 +152,10 @@ func TestLostDeleteResponseIsHarmless(t *testing.T) {
 // Reported elsewhere: one rejected credential stopped polling permanently.
 // https://github.com/logstash-plugins/logstash-input-sqs/issues/2
 func TestWorkersSurviveExpiredTokenErrors(t *testing.T) {
-	inCloud(t, func(t *testing.T, r *harness) {
+	withAWS(t, func(t *testing.T, r *harness) {
 		r.Handle = workertest.SlowHandler(time.Minute)
 		expired := func(op string) {
-			r.cloud.server.Inject(awstest.FailBefore(op, http.StatusForbidden, "ExpiredTokenException").Once())
+			r.aws.server.Inject(awstest.FailBefore(op, http.StatusForbidden, "ExpiredTokenException").Once())
 		}
 		workers := []*worker{r.StartWorker(), r.StartWorker(), r.StartWorker()}
 		elapse(time.Second)
@@ -163,10 +163,10 @@ func TestWorkersSurviveExpiredTokenErrors(t *testing.T) {
 			expired(op)
 		}
 		for i := range 9 {
-			r.cloud.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
+			r.aws.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
 		}
 		elapse(2 * time.Minute)
-		r.cloud.sendKeyed("late", `{"amount":1}`)
+		r.aws.sendKeyed("late", `{"amount":1}`)
 		elapse(5 * time.Minute)
 		for _, w := range workers {
 			if h := w.Health(); !h.Ready() {
@@ -178,7 +178,7 @@ func TestWorkersSurviveExpiredTokenErrors(t *testing.T) {
 			r.WantRuns(fmt.Sprint("k", i), 1)
 		}
 		r.WantRuns("late", 1)
-		r.cloud.wantEmpty()
+		r.aws.wantEmpty()
 	})
 }
 
@@ -188,7 +188,7 @@ func TestWorkersSurviveExpiredTokenErrors(t *testing.T) {
 // Reported elsewhere: metadata added an eleventh attribute, which SQS rejected.
 // https://github.com/open-telemetry/opentelemetry-java-instrumentation/issues/13799
 func TestAllTenAttributesSurviveDeadLetteringAndRedrive(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		h.Config.Key = consumer.KeyAttribute("K", "O")
 		h.Config.Tenant, h.Config.CreatedAt = consumer.TenantAttribute("T"), consumer.CreatedAtAttribute("C")
 		h.Config.Dedupe.MaxAttempts = 1
@@ -212,10 +212,10 @@ func TestAllTenAttributesSurviveDeadLetteringAndRedrive(t *testing.T) {
 			}
 			return "done", nil
 		}
-		h.cloud.send(`{"amount":1}`, attrs)
+		h.aws.send(`{"amount":1}`, attrs)
 		h.RunWorkerFor(time.Minute)
 		h.WantRuns("k", 1)
-		dead := h.cloud.takeDead(t)
+		dead := h.aws.takeDead(t)
 		if len(dead.MessageAttributes) != 10 ||
 			!strings.Contains(*dead.MessageAttributes["Claimonce-Dead-Letter"].StringValue, deadletter.Exhausted) {
 			t.Errorf("got attributes %v, want ten, including the dead-letter reason", dead.MessageAttributes)
@@ -226,14 +226,14 @@ func TestAllTenAttributesSurviveDeadLetteringAndRedrive(t *testing.T) {
 			}
 		}
 		in := &sqs.SendMessageInput{
-			QueueUrl: &h.cloud.queue, MessageBody: dead.Body, MessageAttributes: dead.MessageAttributes,
+			QueueUrl: &h.aws.queue, MessageBody: dead.Body, MessageAttributes: dead.MessageAttributes,
 		}
-		if _, err := h.cloud.sqs.SendMessage(t.Context(), in); err != nil {
+		if _, err := h.aws.sqs.SendMessage(t.Context(), in); err != nil {
 			t.Fatal(err)
 		}
 		h.RunWorkerFor(time.Minute)
 		h.WantRuns("k", 2)
-		h.cloud.wantState(dedupe.Key{Tenant: "t", Operation: workertest.Operation, ID: "k"}, store.StateCompleted)
-		h.cloud.wantEmpty()
+		h.aws.wantState(dedupe.Key{Tenant: "t", Operation: workertest.Operation, ID: "k"}, store.StateCompleted)
+		h.aws.wantEmpty()
 	})
 }

@@ -64,11 +64,11 @@ func TestMessageWithItsKeyAttributeIsNeverUnwrapped(t *testing.T) {
 		"nested in SNS":  {adapter.EventBridge, notification(t, "k", posingEvent), consumer.KeySource{}, "Trace"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
+			withAWS(t, func(t *testing.T, h *harness) {
 				paid := payCents(h)
-				h.cloud.access.Envelope = c.envelope
+				h.aws.access.Envelope = c.envelope
 				h.Config.Key = c.key
-				h.cloud.send(c.body, attributes(c.attribute, "k"))
+				h.aws.send(c.body, attributes(c.attribute, "k"))
 				h.RunWorkerFor(5 * time.Second)
 				if !slices.Equal(*paid, []json.Number{"1"}) {
 					t.Errorf("paid %v cents, want 1", *paid)
@@ -104,13 +104,13 @@ func TestRawMessageIsRejectedUnlessKeyedByAttribute(t *testing.T) {
 		"forged, via SNS":  {adapter.EventBridge, field, notification(t, "k", posingEvent), nil, noKeyAttribute},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
+			withAWS(t, func(t *testing.T, h *harness) {
 				paid := payCents(h)
-				h.cloud.access.Envelope = c.envelope
+				h.aws.access.Envelope = c.envelope
 				h.Config.Key = c.key
-				h.cloud.send(c.body, c.attributes)
+				h.aws.send(c.body, c.attributes)
 				h.RunWorkerFor(5 * time.Second)
-				detail := h.cloud.wantDead(deadletter.MissingKey, c.body).Attributes[deadletter.AttributeDetail]
+				detail := h.aws.wantDead(deadletter.MissingKey, c.body).Attributes[deadletter.AttributeDetail]
 				if len(*paid) > 0 || !strings.Contains(detail, c.want) {
 					t.Errorf("paid %v cents with the detail %q, want nothing and %q", *paid, detail, c.want)
 				}
@@ -136,25 +136,25 @@ func TestRedriveDoesNotAffectEnvelopeDetection(t *testing.T) {
 		"raw, key packed": {consumer.KeyAttribute("K"), crowded, "1"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
+			withAWS(t, func(t *testing.T, h *harness) {
 				paid := payCents(h)
 				pay := h.Config.Handler
-				h.cloud.access.Envelope = adapter.SNS
+				h.aws.access.Envelope = adapter.SNS
 				h.Config.Key = c.key
 				h.Config.Dedupe.MaxAttempts = 1
 				h.Config.Handler = consumer.Job(func(context.Context, any) error { return errors.New("down") })
-				h.cloud.send(posingNotification, c.attributes)
+				h.aws.send(posingNotification, c.attributes)
 				h.RunWorkerFor(5 * time.Second)
-				if n := len(h.cloud.deadLetters()); n != 1 {
+				if n := len(h.aws.deadLetters()); n != 1 {
 					t.Fatalf("got %d dead letters, want 1", n)
 				}
-				h.cloud.redrive()
+				h.aws.redrive()
 				h.Config.Handler = pay
 				h.RunWorkerFor(time.Minute)
 				if !slices.Equal(*paid, []json.Number{c.want}) { // A changed fingerprint would count as key reuse.
 					t.Errorf("paid %v cents, want %v", *paid, c.want)
 				}
-				h.cloud.wantEmpty()
+				h.aws.wantEmpty()
 			})
 		})
 	}

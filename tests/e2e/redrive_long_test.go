@@ -24,7 +24,7 @@ import (
 // Reported elsewhere: a redriven message was mistaken for a duplicate of its own failure.
 // https://github.com/reddb-io/reddb/issues/1805
 func TestRedriveWithReconcilerPaysEachOperationOnce(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		b := newBank()
 		h.Config.Recovery, h.Config.Dedupe.MaxAttempts, h.Config.UnknownTimeout = b.lookup(maxLatency), 3, time.Hour
 		var fixed atomic.Bool
@@ -44,7 +44,7 @@ func TestRedriveWithReconcilerPaysEachOperationOnce(t *testing.T) {
 		ids := []string{"exhausted", "finished", "declined", "paid", "unpaid"}
 		for _, id := range ids {
 			b.setLookupFails(id, true) // the bank is down
-			h.cloud.sendKeyed(id, `{"amount":1}`)
+			h.aws.sendKeyed(id, `{"amount":1}`)
 		}
 		w := h.StartWorker()
 		defer w.Stop()
@@ -58,7 +58,7 @@ func TestRedriveWithReconcilerPaysEachOperationOnce(t *testing.T) {
 				t.Errorf("%s: got %+v, want a dead letter with the reason %s", id, e, reason)
 			}
 		}
-		if n := len(h.cloud.deadLetters()); n != len(ids) {
+		if n := len(h.aws.deadLetters()); n != len(ids) {
 			t.Fatalf("%d dead letters, want %d", n, len(ids))
 		}
 
@@ -66,9 +66,9 @@ func TestRedriveWithReconcilerPaysEachOperationOnce(t *testing.T) {
 		for _, id := range ids {
 			b.setLookupFails(id, false)
 		}
-		h.cloud.sendKeyed("finished", `{"amount":1}`) // its producer sends it again before the redrive
+		h.aws.sendKeyed("finished", `{"amount":1}`) // its producer sends it again before the redrive
 		elapse(5 * time.Second)
-		h.cloud.wantState(keyOf("finished"), store.StateCompleted)
+		h.aws.wantState(keyOf("finished"), store.StateCompleted)
 		_, err := triage.ApplyOverride(t.Context(), w.Dedupe(), workertest.LoadRecord(t, w.Dedupe(), keyOf("declined")),
 			rules.OperatorOverride{
 				Action: rules.ActionAllowRetry, Operator: "ops", Reason: "the account was opened",
@@ -77,10 +77,10 @@ func TestRedriveWithReconcilerPaysEachOperationOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, id := range []string{"paid", "unpaid"} {
-			h.cloud.wantState(keyOf(id), store.StateUnknown)
+			h.aws.wantState(keyOf(id), store.StateUnknown)
 		}
 
-		h.cloud.redrive()
+		h.aws.redrive()
 		elapse(3 * time.Hour)
 		for id, c := range map[string]struct {
 			runs     int
@@ -91,12 +91,12 @@ func TestRedriveWithReconcilerPaysEachOperationOnce(t *testing.T) {
 		} {
 			h.WantRuns(id, c.runs)
 			b.wantEffects(t, id, 1)
-			h.cloud.wantState(keyOf(id), store.StateCompleted)
+			h.aws.wantState(keyOf(id), store.StateCompleted)
 			if e := last(id); e.Disposition != queue.Acked || e.Skipped != c.replayed {
 				t.Errorf("%s: got %+v, want it acked, replayed %v", id, e, c.replayed)
 			}
 		}
-		h.cloud.wantEmpty()
+		h.aws.wantEmpty()
 		if got := attentionKeys(t, w.Dedupe()); len(got) != 0 {
 			t.Errorf("listed %v, want no records that still need attention", got)
 		}
@@ -105,22 +105,22 @@ func TestRedriveWithReconcilerPaysEachOperationOnce(t *testing.T) {
 
 // A redriven message whose outcome is still unknown waits for one more lookup before it is dead-lettered again.
 func TestRedrivenUnknownOperationWaitsForAnotherLookup(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		b := newBank()
 		b.setLookupFails("k", true)
 		h.Config.Recovery, h.Config.UnknownTimeout = b.lookup(maxLatency), time.Hour
 		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			return chargeReturning(ctx, op, errPlain)
 		}
-		h.cloud.sendKeyed("k", `{"amount":1}`)
+		h.aws.sendKeyed("k", `{"amount":1}`)
 		w := h.StartWorker()
 		defer w.Stop()
 		elapse(4 * time.Hour)
-		h.cloud.wantDead(deadletter.OutcomeUnknown, `{"amount":1}`)
+		h.aws.wantDead(deadletter.OutcomeUnknown, `{"amount":1}`)
 		before, told := b.lookupCount("k"), len(h.eventsForKey("k"))
-		h.cloud.redrive()
+		h.aws.redrive()
 		elapse(3 * time.Hour)
-		h.cloud.wantDead(deadletter.OutcomeUnknown, `{"amount":1}`)
+		h.aws.wantDead(deadletter.OutcomeUnknown, `{"amount":1}`)
 		es := h.eventsForKey("k")[told:]
 		if len(es) != 2 || es[0].Disposition != queue.Nacked || es[1].Disposition != queue.DeadLettered {
 			t.Errorf("got %+v, want one nack followed by a dead letter", es)
@@ -129,6 +129,6 @@ func TestRedrivenUnknownOperationWaitsForAnotherLookup(t *testing.T) {
 			t.Error("no lookup was made after the redrive")
 		}
 		h.WantRuns("k", 1)
-		h.cloud.wantState(keyOf("k"), store.StateUnknown)
+		h.aws.wantState(keyOf("k"), store.StateUnknown)
 	})
 }

@@ -49,7 +49,7 @@ func TestKeyReuseIsDeadLetteredAndLeavesRecordUnchanged(t *testing.T) {
 				bodies = []string{other} // Omit the true duplicate, which would be allowed to run again.
 			}
 			t.Run(fmt.Sprintf("%s, then %s", c.name, bodies[0]), func(t *testing.T) {
-				inCloud(t, func(t *testing.T, h *harness) {
+				withAWS(t, func(t *testing.T, h *harness) {
 					if c.handle != nil {
 						h.Handle = c.handle
 					}
@@ -64,21 +64,21 @@ func TestKeyReuseIsDeadLetteredAndLeavesRecordUnchanged(t *testing.T) {
 						claimAndCrash(t, h, "k")
 						runs = 0
 					} else {
-						h.cloud.sendKeyed("k", same)
+						h.aws.sendKeyed("k", same)
 						h.RunWorkerFor(5 * time.Second)
 					}
-					before := h.cloud.wantState(keyOf("k"), c.state)
+					before := h.aws.wantState(keyOf("k"), c.state)
 					w := h.StartWorker() // a new worker, with no in-memory state
 					for _, b := range bodies {
-						h.cloud.sendKeyed("k", b)
+						h.aws.sendKeyed("k", b)
 						elapse(time.Second)
 					}
-					after := h.cloud.record(keyOf("k"))
+					after := h.aws.record(keyOf("k"))
 					if after.Fingerprint != before.Fingerprint ||
 						after.State != before.State || after.Retry.Attempt != before.Retry.Attempt {
 						t.Errorf("the record was changed from %+v to %+v", before, after)
 					}
-					h.cloud.wantDead(deadletter.KeyReuse, other)
+					h.aws.wantDead(deadletter.KeyReuse, other)
 					h.WantRuns("k", runs)
 					if n := keyReuses.Load(); n != 1 {
 						t.Errorf("%d key reuses observed, want 1", n)
@@ -109,12 +109,12 @@ func TestChangesToVolatileFieldsAreNotKeyReuse(t *testing.T) {
 		{"non-volatile field changed", volatile, changed, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
+			withAWS(t, func(t *testing.T, h *harness) {
 				h.Config.Dedupe.Fingerprint.Volatile = c.volatile
-				h.cloud.sendKeyed("k", first)
+				h.aws.sendKeyed("k", first)
 				w := h.StartWorker()
 				elapse(time.Second)
-				id := h.cloud.sendKeyed("k", c.second)
+				id := h.aws.sendKeyed("k", c.second)
 				elapse(time.Second)
 				w.Stop()
 				h.WantRuns("k", 1)
@@ -122,7 +122,7 @@ func TestChangesToVolatileFieldsAreNotKeyReuse(t *testing.T) {
 					t.Errorf("got %+v, want replayed %v", e, c.replayed)
 				}
 				if !c.replayed {
-					h.cloud.wantDead(deadletter.KeyReuse, c.second)
+					h.aws.wantDead(deadletter.KeyReuse, c.second)
 				}
 			})
 		})
@@ -130,12 +130,12 @@ func TestChangesToVolatileFieldsAreNotKeyReuse(t *testing.T) {
 }
 
 func TestBodyWithOnlyVolatileFieldsIsRejected(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		h.Config.Dedupe.Fingerprint.Volatile = []string{"/amount"}
-		h.cloud.sendKeyed("k", `{"amount":1}`)
+		h.aws.sendKeyed("k", `{"amount":1}`)
 		h.RunWorkerFor(time.Second)
 		h.WantRuns("k", 0)
-		h.cloud.wantDead(deadletter.MalformedBody, `{"amount":1}`)
+		h.aws.wantDead(deadletter.MalformedBody, `{"amount":1}`)
 	})
 }
 
@@ -150,7 +150,7 @@ func TestCorrectedMessageRequiresNewKey(t *testing.T) {
 		store.StateFailed:    dedupe.Permanent(errors.New("no amount")),
 	} {
 		t.Run(state.String(), func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
+			withAWS(t, func(t *testing.T, h *harness) {
 				h.Config.Dedupe.MaxAttempts = 1
 				h.Handle = func(_ context.Context, _ *dedupe.Operation, o order) (string, error) {
 					if o.Amount == 0 {
@@ -159,17 +159,17 @@ func TestCorrectedMessageRequiresNewKey(t *testing.T) {
 					return fmt.Sprint("paid ", o.Amount), nil
 				}
 				w := h.StartWorker()
-				h.cloud.sendKeyed("k", bad)
+				h.aws.sendKeyed("k", bad)
 				elapse(time.Second)
-				h.cloud.wantState(keyOf("k"), state)
-				h.cloud.sendKeyed("k", fixed)
+				h.aws.wantState(keyOf("k"), state)
+				h.aws.sendKeyed("k", fixed)
 				elapse(time.Second)
-				h.cloud.wantDead(deadletter.KeyReuse, fixed)
+				h.aws.wantDead(deadletter.KeyReuse, fixed)
 
 				dedupetest.TerminateAsOperator(t, w.Dedupe(), keyOf("k"))
-				late := h.cloud.sendKeyed("k", bad)
-				h.cloud.sendKeyed("k-2", fixed)
-				h.cloud.sendKeyed("k-2", fixed)
+				late := h.aws.sendKeyed("k", bad)
+				h.aws.sendKeyed("k-2", fixed)
+				h.aws.sendKeyed("k-2", fixed)
 				elapse(time.Minute)
 				w.Stop()
 				if got := h.FirstEvent(late).Reason; got != deadletter.Terminated {
@@ -177,7 +177,7 @@ func TestCorrectedMessageRequiresNewKey(t *testing.T) {
 				}
 				h.WantRuns("k", 1)
 				h.WantRuns("k-2", 1)
-				rec := h.cloud.wantState(keyOf("k-2"), store.StateCompleted)
+				rec := h.aws.wantState(keyOf("k-2"), store.StateCompleted)
 				if rec.Result == nil || string(rec.Result.Body) != `"paid 5"` {
 					t.Errorf("record %+v, want the corrected result", rec)
 				}
@@ -190,12 +190,12 @@ func TestCorrectedMessageRequiresNewKey(t *testing.T) {
 // Reported elsewhere: messages without a key shared one record, and got the first one's result.
 // https://github.com/aws-powertools/powertools-lambda-typescript/issues/1501
 func TestMessagesWithoutKeyAreDeadLetteredSeparately(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		for i := range 3 {
-			h.cloud.send(fmt.Sprintf(`{"amount":%d}`, i), nil)
+			h.aws.send(fmt.Sprintf(`{"amount":%d}`, i), nil)
 		}
 		// An empty key cannot be tested, because SQS itself rejects empty attribute values.
-		h.cloud.send(`{"amount":10}`, map[string]types.MessageAttributeValue{
+		h.aws.send(`{"amount":10}`, map[string]types.MessageAttributeValue{
 			queue.DefaultKeyAttribute: {DataType: aws.String("Binary"), BinaryValue: []byte("k")},
 		})
 		h.RunWorkerFor(5 * time.Second)
@@ -203,13 +203,13 @@ func TestMessagesWithoutKeyAreDeadLetteredSeparately(t *testing.T) {
 			t.Errorf("ran %q, want nothing", ids)
 		}
 		for i := range 3 {
-			h.cloud.wantDead(deadletter.MissingKey, fmt.Sprintf(`{"amount":%d}`, i))
+			h.aws.wantDead(deadletter.MissingKey, fmt.Sprintf(`{"amount":%d}`, i))
 		}
-		h.cloud.wantDead(deadletter.MalformedKey, `{"amount":10}`)
-		if n := h.cloud.server.CallCount("PutItem"); n != 0 {
+		h.aws.wantDead(deadletter.MalformedKey, `{"amount":10}`)
+		if n := h.aws.server.CallCount("PutItem"); n != 0 {
 			t.Errorf("%d writes to the table, want none", n)
 		}
-		if got := h.cloud.left(); len(got) != 0 {
+		if got := h.aws.left(); len(got) != 0 {
 			t.Errorf("%d messages left, want all of them dead-lettered", len(got))
 		}
 	})
@@ -219,25 +219,25 @@ func TestMessagesWithoutKeyAreDeadLetteredSeparately(t *testing.T) {
 // of the valid key that they resemble.
 // Reported elsewhere: blank and padded keys were accepted. https://github.com/josipmusa/idempotency4j/issues/20
 func TestMalformedKeysAreDeadLettered(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		blank := []string{" ", "\t", "\n", "\u00a0", "\u200b"}
 		bad := []string{
 			" abc", "abc ", "\u00a0abc", `"abc"`, "'abc'", "abc\nlevel=ERROR msg=forged",
 			"abc\u200b", "a\u202ebc",
 		}
 		for i, k := range append(append([]string{}, blank...), bad...) {
-			h.cloud.sendKeyed(k, fmt.Sprintf(`{"amount":%d}`, i))
+			h.aws.sendKeyed(k, fmt.Sprintf(`{"amount":%d}`, i))
 		}
-		h.cloud.sendKeyed("abc", `{"amount":99}`)
+		h.aws.sendKeyed("abc", `{"amount":99}`)
 		h.RunWorkerFor(time.Minute)
 		if ids := h.IDsInRunOrder(); len(ids) != 1 || ids[0] != "abc" {
 			t.Errorf("ran %q, want abc only", ids)
 		}
 		for i := range blank {
-			h.cloud.wantDead(deadletter.MissingKey, fmt.Sprintf(`{"amount":%d}`, i))
+			h.aws.wantDead(deadletter.MissingKey, fmt.Sprintf(`{"amount":%d}`, i))
 		}
 		for i, k := range bad {
-			m := h.cloud.wantDead(deadletter.MalformedKey, fmt.Sprintf(`{"amount":%d}`, len(blank)+i))
+			m := h.aws.wantDead(deadletter.MalformedKey, fmt.Sprintf(`{"amount":%d}`, len(blank)+i))
 			for name, v := range m.Attributes {
 				if name != queue.DefaultKeyAttribute && strings.Contains(v, k) {
 					t.Errorf("attribute %s contains the raw key %q: %q", name, k, v)
@@ -248,13 +248,13 @@ func TestMalformedKeysAreDeadLettered(t *testing.T) {
 }
 
 func TestPrintableKeysAreNotNormalized(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		keys := []string{
 			"abc", "ABC", "abc#1", "abc%231", "abc;1", "../abc", "a b", "a  b", `a"b`, "é", "e\u0301",
 			strings.Repeat("\U0001F600", 255),
 		}
 		for _, k := range slices.Concat(keys, keys) {
-			h.cloud.sendKeyed(k, `{"amount":1}`)
+			h.aws.sendKeyed(k, `{"amount":1}`)
 		}
 		h.RunWorkerFor(time.Minute)
 		for _, k := range keys {
@@ -266,7 +266,7 @@ func TestPrintableKeysAreNotNormalized(t *testing.T) {
 // Tenants never see each other's records; a message without a tenant is rejected.
 // Reported elsewhere: one tenant received another's stored result. https://github.com/kortix-ai/suna/pull/5267
 func TestTenantsDoNotShareRecords(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		h.Config.Tenant = consumer.TenantAttribute("Tenant")
 		var mu sync.Mutex
 		results := map[string]int{}
@@ -277,25 +277,25 @@ func TestTenantsDoNotShareRecords(t *testing.T) {
 			return fmt.Sprint("secret of ", op.Key().Tenant, o.Amount), nil
 		}
 		w := h.StartWorker()
-		h.cloud.sendKeyed("1", `{"amount":1}`, "Tenant", "A")
+		h.aws.sendKeyed("1", `{"amount":1}`, "Tenant", "A")
 		elapse(time.Second)
-		h.cloud.sendKeyed("1", `{"amount":1}`, "Tenant", "B")
-		h.cloud.sendKeyed("1", `{"amount":2}`, "Tenant", "C")
-		h.cloud.sendKeyed("1", `{"amount":7}`)
+		h.aws.sendKeyed("1", `{"amount":1}`, "Tenant", "B")
+		h.aws.sendKeyed("1", `{"amount":2}`, "Tenant", "C")
+		h.aws.sendKeyed("1", `{"amount":7}`)
 		elapse(5 * time.Second)
 		w.Stop()
 		for tenant, amount := range map[string]int{"A": 1, "B": 1, "C": 2} {
 			if results[tenant] != 1 {
 				t.Errorf("the handler ran %d times for tenant %s, want once", results[tenant], tenant)
 			}
-			rec := h.cloud.record(dedupe.Key{Tenant: tenant, Operation: workertest.Operation, ID: "1"})
+			rec := h.aws.record(dedupe.Key{Tenant: tenant, Operation: workertest.Operation, ID: "1"})
 			want := fmt.Sprintf("%q", fmt.Sprint("secret of ", tenant, amount))
 			if rec.Result == nil || string(rec.Result.Body) != want {
 				t.Errorf("record of tenant %s has the result %+v, want %s", tenant, rec.Result, want)
 			}
 		}
-		h.cloud.wantDead(deadletter.MissingTenant, `{"amount":7}`)
-		if got := h.cloud.deadLetters(); len(got) != 1 {
+		h.aws.wantDead(deadletter.MissingTenant, `{"amount":7}`)
+		if got := h.aws.deadLetters(); len(got) != 1 {
 			t.Errorf("%d dead letters, want only the one without a tenant", len(got))
 		}
 	})
@@ -306,38 +306,38 @@ func TestTenantsDoNotShareRecords(t *testing.T) {
 // Reported elsewhere: an event meant for two consumers ran in only one.
 // https://github.com/tiana-code/fincore-engine/pull/203
 func TestTwoConsumersHandleSameEventIndependently(t *testing.T) {
-	inCloud(t, func(t *testing.T, charge *harness) {
+	withAWS(t, func(t *testing.T, charge *harness) {
 		email := newHarness(t)
 		email.Operation = "email"
-		email.cloud = newCloud(t, charge.cloud.server, "mail")
+		email.aws = newCloud(t, charge.aws.server, "mail")
 		charge.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
 			return "", dedupe.Permanent(errors.New("declined"))
 		}
 		w1, w2 := charge.StartWorker(), email.StartWorker()
 		for range 2 { // The second round sends duplicates.
-			charge.cloud.sendKeyed("k", `{"amount":1}`)
-			email.cloud.sendKeyed("k", `{"amount":1}`)
+			charge.aws.sendKeyed("k", `{"amount":1}`)
+			email.aws.sendKeyed("k", `{"amount":1}`)
 			elapse(5 * time.Second)
 		}
 		w1.Stop()
 		w2.Stop()
 		charge.WantRuns("k", 1)
 		email.WantRuns("k", 1)
-		charge.cloud.wantState(keyOf("k"), store.StateFailed)
-		email.cloud.wantState(dedupe.Key{Operation: "email", ID: "k"}, store.StateCompleted)
-		email.cloud.wantEmpty()
+		charge.aws.wantState(keyOf("k"), store.StateFailed)
+		email.aws.wantState(dedupe.Key{Operation: "email", ID: "k"}, store.StateCompleted)
+		email.aws.wantEmpty()
 	})
 }
 
 // A republished request has a new message ID but the same key, so it is a duplicate.
 // Reported elsewhere: a republished message got a new id and ran again. https://github.com/JasperFx/wolverine/pull/4183
 func TestRepublishedMessageIsSkippedAsDuplicate(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		w := h.StartWorker()
-		first := h.cloud.sendKeyed("k", `{"amount":1}`)
+		first := h.aws.sendKeyed("k", `{"amount":1}`)
 		elapse(time.Second)
-		second := h.cloud.sendKeyed("k", `{"amount":1}`)
-		h.cloud.send(`{"amount":3}`, nil)
+		second := h.aws.sendKeyed("k", `{"amount":1}`)
+		h.aws.send(`{"amount":3}`, nil)
 		elapse(time.Second)
 		w.Stop()
 		if first == second {
@@ -350,6 +350,6 @@ func TestRepublishedMessageIsSkippedAsDuplicate(t *testing.T) {
 		if ids := h.IDsInRunOrder(); len(ids) != 1 {
 			t.Errorf("ran %q: a message id must not stand in for a key", ids)
 		}
-		h.cloud.wantDead(deadletter.MissingKey, `{"amount":3}`)
+		h.aws.wantDead(deadletter.MissingKey, `{"amount":3}`)
 	})
 }

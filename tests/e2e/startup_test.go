@@ -32,9 +32,9 @@ func TestOnlyMisconfigurationAbortsStartup(t *testing.T) {
 		"InternalServerError": nil, "TransactionConflictException": nil,
 		"AccessDeniedException": queue.ErrMisconfigured, "ValidationException": queue.ErrMisconfigured,
 	} {
-		inCloud(t, func(t *testing.T, h *harness) {
+		withAWS(t, func(t *testing.T, h *harness) {
 			for _, call := range []string{"DescribeTable", "GetItem"} { // GetItem is the fallback check.
-				h.cloud.server.Inject(awstest.FailBefore(call, http.StatusBadRequest, code).Once())
+				h.aws.server.Inject(awstest.FailBefore(call, http.StatusBadRequest, code).Once())
 			}
 			h.wantStart(t, code, want)
 		})
@@ -44,17 +44,17 @@ func TestOnlyMisconfigurationAbortsStartup(t *testing.T) {
 // wantStart runs a worker and checks that Run returns want. If want is nil, the worker must also handle a message.
 func (h *harness) wantStart(t *testing.T, code string, want error) {
 	t.Helper()
-	once := dynamodb.New(h.cloud.dynamo.Options(), func(o *dynamodb.Options) { o.RetryMaxAttempts = 1 })
+	once := dynamodb.New(h.aws.dynamo.Options(), func(o *dynamodb.Options) { o.RetryMaxAttempts = 1 })
 	s, err := dynamo.New(once, table, dynamo.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := workertest.NewConsumer(workertest.Operation, h.cloud.source(), s, consumer.JSON(h.CountAndHandle),
+	c, err := workertest.NewConsumer(workertest.Operation, h.aws.source(), s, consumer.JSON(h.CountAndHandle),
 		h.Config)
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.cloud.sendKeyed("k", `{"amount":1}`)
+	h.aws.sendKeyed("k", `{"amount":1}`)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
 	if err := c.Run(ctx); !errors.Is(err, want) {
@@ -73,11 +73,11 @@ func TestBusyCredentialServiceIsNotMisconfiguration(t *testing.T) {
 		}: false,
 		errors.New("no such profile"): true,
 	} {
-		inCloud(t, func(t *testing.T, h *harness) {
-			h.cloud.cfg.Credentials = aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+		withAWS(t, func(t *testing.T, h *harness) {
+			h.aws.cfg.Credentials = aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
 				return aws.Credentials{}, cause
 			})
-			h.cloud.useHTTPClient(h.cloud.server.Client())
+			h.aws.useHTTPClient(h.aws.server.Client())
 			if err := h.NewConsumer().Check(t.Context()); err == nil || errors.Is(err, queue.ErrMisconfigured) != want {
 				t.Errorf("got %v, want a configuration error: %v", err, want)
 			}
@@ -101,8 +101,8 @@ func (c creatingTableClient) Do(r *http.Request) (*http.Response, error) {
 }
 
 func TestTableBeingCreatedIsNotMisconfiguration(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
-		h.cloud.useHTTPClient(creatingTableClient{h.cloud.server.Client()})
+	withAWS(t, func(t *testing.T, h *harness) {
+		h.aws.useHTTPClient(creatingTableClient{h.aws.server.Client()})
 		err := h.NewConsumer().Check(t.Context())
 		if err == nil || errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), "CREATING") {
 			t.Errorf("got %v, want a transient error that mentions the status", err)

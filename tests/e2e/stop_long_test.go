@@ -21,7 +21,7 @@ func TestCallsInterruptedByShutdownAreReconciled(t *testing.T) {
 		"half paid": func(i int) bool { return i%2 == 0 },
 	} {
 		t.Run(name, func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
+			withAWS(t, func(t *testing.T, h *harness) {
 				const n = 20
 				b := newBank()
 				h.Config.Recovery, h.Config.Dedupe.MaxAttempts, h.Config.Workers = b.lookup(maxLatency), 1, n
@@ -37,7 +37,7 @@ func TestCallsInterruptedByShutdownAreReconciled(t *testing.T) {
 				})
 				ids := make([]string, n)
 				for i := range n {
-					ids[i] = h.cloud.sendKeyed(fmt.Sprint("k", i), fmt.Sprintf(`{"amount":%d}`, i))
+					ids[i] = h.aws.sendKeyed(fmt.Sprint("k", i), fmt.Sprintf(`{"amount":%d}`, i))
 				}
 				w := h.StartWorker()
 				elapse(10 * time.Second)
@@ -46,13 +46,13 @@ func TestCallsInterruptedByShutdownAreReconciled(t *testing.T) {
 				}
 				w.Stop()
 				for i := range n {
-					if rec := h.cloud.wantState(keyOf(fmt.Sprint("k", i)), store.StateUnknown); rec.Retry.Attempt != 0 {
+					if rec := h.aws.wantState(keyOf(fmt.Sprint("k", i)), store.StateUnknown); rec.Retry.Attempt != 0 {
 						t.Errorf("%s: got %d attempts, want 0 after an interrupted run", rec.Key.ID, rec.Retry.Attempt)
 					}
 				}
-				if len(h.cloud.deadLetters()) != 0 || len(h.cloud.left()) != n {
+				if len(h.aws.deadLetters()) != 0 || len(h.aws.left()) != n {
 					t.Errorf("%d dead letters and %d messages after shutdown, want 0 and %d",
-						len(h.cloud.deadLetters()), len(h.cloud.left()), n)
+						len(h.aws.deadLetters()), len(h.aws.left()), n)
 				}
 				h.RunWorkerFor(time.Hour)
 				for i := range n {
@@ -60,7 +60,7 @@ func TestCallsInterruptedByShutdownAreReconciled(t *testing.T) {
 					if paid(i) {
 						runs = 1
 					}
-					if rec := h.cloud.wantState(keyOf(id), store.StateCompleted); rec.Retry.Attempt != runs-1 {
+					if rec := h.aws.wantState(keyOf(id), store.StateCompleted); rec.Retry.Attempt != runs-1 {
 						t.Errorf("%s: got %d attempts, want %d", id, rec.Retry.Attempt, runs-1)
 					}
 					h.WantRuns(id, runs)
@@ -70,7 +70,7 @@ func TestCallsInterruptedByShutdownAreReconciled(t *testing.T) {
 						t.Errorf("%s: got %+v, want it acked, and skipped only if it was already paid", id, last)
 					}
 				}
-				h.cloud.wantEmpty()
+				h.aws.wantEmpty()
 			})
 		})
 	}

@@ -45,17 +45,17 @@ func (u detachedClient) Do(r *http.Request) (*http.Response, error) {
 func TestGracefulShutdownLeavesNoMessageInvisible(t *testing.T) {
 	t.Parallel()
 	for _, drain := range []time.Duration{0, time.Second} {
-		inCloud(t, func(t *testing.T, h *harness) {
+		withAWS(t, func(t *testing.T, h *harness) {
 			h.Config.DrainTimeout = drain
-			h.cloud.useHTTPClient(detachedClient{h.cloud.server.Client()})
+			h.aws.useHTTPClient(detachedClient{h.aws.server.Client()})
 			w := h.StartWorker()
 			elapse(time.Second)
 			w.Cancel()
 			elapse(16 * time.Second)
-			h.cloud.sendKeyed("late", `{}`)
+			h.aws.sendKeyed("late", `{}`)
 			elapse(time.Second)
 			w.Stop()
-			if h.cloud.left()[0].InFlight {
+			if h.aws.left()[0].InFlight {
 				t.Errorf("DrainTimeout %v: the stopped worker's poll left the message invisible", drain)
 			}
 		})
@@ -66,19 +66,19 @@ func TestGracefulShutdownLeavesNoMessageInvisible(t *testing.T) {
 func TestShutdownFinishesWithinThirtySeconds(t *testing.T) {
 	t.Parallel()
 	for _, work := range []time.Duration{0, 14 * time.Second} {
-		inCloud(t, func(t *testing.T, h *harness) {
+		withAWS(t, func(t *testing.T, h *harness) {
 			h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 				return "done", wait(ctx, 21*time.Second+work)
 			}
-			h.cloud.sendKeyed("k", `{}`)
+			h.aws.sendKeyed("k", `{}`)
 			w := h.StartWorker()
 			elapse(time.Second)
-			h.cloud.server.Inject(awstest.Delay("ReceiveMessage", time.Hour, 0))
+			h.aws.server.Inject(awstest.Delay("ReceiveMessage", time.Hour, 0))
 			elapse(20 * time.Second)
 			if took := w.Stop(); took >= 30*time.Second {
 				t.Errorf("with %v of work left, shutdown took %v", work, took)
 			}
-			h.cloud.wantEmpty()
+			h.aws.wantEmpty()
 		})
 	}
 }
@@ -86,19 +86,19 @@ func TestShutdownFinishesWithinThirtySeconds(t *testing.T) {
 // If the stalled visibility extension outlives Run, synctest fails the test.
 func TestShutdownDoesNotWaitToExtendDeletedMessage(t *testing.T) {
 	t.Parallel()
-	inCloud(t, func(t *testing.T, h *harness) {
-		h.cloud.access.WaitTime = time.Second
+	withAWS(t, func(t *testing.T, h *harness) {
+		h.aws.access.WaitTime = time.Second
 		h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			return "done", wait(ctx, 11*time.Second) // The extension is due after 10 s.
 		}
-		h.cloud.sendKeyed("k", `{}`)
-		h.cloud.server.Inject(awstest.Delay("ChangeMessageVisibilityBatch", time.Hour, 0).Once())
+		h.aws.sendKeyed("k", `{}`)
+		h.aws.server.Inject(awstest.Delay("ChangeMessageVisibilityBatch", time.Hour, 0).Once())
 		w := h.StartWorker()
 		elapse(12 * time.Second)
 		if took := w.Stop(); took > time.Second {
 			t.Errorf("shutdown took %v, want at most the poll's wait time of 1s", took)
 		}
-		h.cloud.wantEmpty()
+		h.aws.wantEmpty()
 	})
 }
 
@@ -110,29 +110,29 @@ func TestShutdownDoesNotWaitToExtendDeletedMessage(t *testing.T) {
 func TestShutdownOnLastReceiveFinishesOrDeadLettersMessage(t *testing.T) {
 	for grace, runs := range map[time.Duration]int{10 * time.Second: 1, time.Second: 2} {
 		t.Run(grace.String(), func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
-				h.cloud.setMaxReceives(1)
+			withAWS(t, func(t *testing.T, h *harness) {
+				h.aws.setMaxReceives(1)
 				h.Config.DrainTimeout, h.Config.Dedupe.MaxAttempts = grace, 1
 				h.Handle = workertest.SlowHandler(3 * time.Second)
-				h.cloud.sendKeyed("k", `{"amount":1}`)
+				h.aws.sendKeyed("k", `{"amount":1}`)
 				w := h.StartWorker()
 				elapse(time.Second)
 				w.Stop()
 				w = h.StartWorker()
 				elapse(time.Minute)
 				if runs == 2 {
-					rec := h.cloud.wantState(keyOf("k"), store.StateRetryable)
-					if rec.Attention.Reasons != store.AttentionExhausted || len(h.cloud.deadLetters()) != 1 {
+					rec := h.aws.wantState(keyOf("k"), store.StateRetryable)
+					if rec.Attention.Reasons != store.AttentionExhausted || len(h.aws.deadLetters()) != 1 {
 						t.Errorf("got record %+v and %d dead letters, want an exhausted record and 1 dead letter",
-							rec, len(h.cloud.deadLetters()))
+							rec, len(h.aws.deadLetters()))
 					}
-					h.cloud.redrive()
+					h.aws.redrive()
 					elapse(time.Minute)
 				}
 				w.Stop()
 				h.WantRuns("k", runs)
-				h.cloud.wantState(keyOf("k"), store.StateCompleted)
-				h.cloud.wantEmpty()
+				h.aws.wantState(keyOf("k"), store.StateCompleted)
+				h.aws.wantEmpty()
 			})
 		})
 	}
@@ -144,8 +144,8 @@ func TestShutdownOnLastReceiveFinishesOrDeadLettersMessage(t *testing.T) {
 // Reported elsewhere: a long poll returned after shutdown, and its messages stayed hidden.
 // https://github.com/ruby-shoryuken/shoryuken/issues/677
 func TestMessagesReceivedDuringShutdownAreRequeuedImmediately(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
-		h.cloud.access.VisibilityTimeout = 10 * time.Minute
+	withAWS(t, func(t *testing.T, h *harness) {
+		h.aws.access.VisibilityTimeout = 10 * time.Minute
 		h.Config.DrainTimeout = 5 * time.Second
 		one := h.StartWorker()
 		elapse(5 * time.Second) // in the middle of a poll
@@ -155,14 +155,14 @@ func TestMessagesReceivedDuringShutdownAreRequeuedImmediately(t *testing.T) {
 		var keys []string
 		for i := range 10 {
 			keys = append(keys, fmt.Sprint("k", i))
-			h.cloud.sendKeyed(keys[i], `{"amount":1}`)
+			h.aws.sendKeyed(keys[i], `{"amount":1}`)
 		}
 		if took := <-stopped; took > 5*time.Second {
 			t.Errorf("shutdown took %v", took)
 		}
 		h.WantNoRunsOrStoreCalls()
 		for _, k := range keys {
-			h.cloud.wantState(keyOf(k), store.StateAbsent)
+			h.aws.wantState(keyOf(k), store.StateAbsent)
 		}
 		two := h.StartWorker()
 		elapse(2 * time.Second)
@@ -170,7 +170,7 @@ func TestMessagesReceivedDuringShutdownAreRequeuedImmediately(t *testing.T) {
 			h.WantRuns(k, 1)
 		}
 		two.Stop()
-		h.cloud.wantEmpty()
+		h.aws.wantEmpty()
 	})
 }
 
@@ -187,7 +187,7 @@ func TestCancellationByShutdownDoesNotCountAsAttempt(t *testing.T) {
 			"returns a custom error": func(context.Context) error { return errPlain },
 		} {
 			t.Run(mode.String()+", "+name, func(t *testing.T) {
-				inCloud(t, func(t *testing.T, h *harness) {
+				withAWS(t, func(t *testing.T, h *harness) {
 					const n = 20
 					h.Config.Recovery, h.Config.Dedupe.MaxAttempts, h.Config.Workers = inMode(mode), 1, n
 					var again atomic.Bool
@@ -202,7 +202,7 @@ func TestCancellationByShutdownDoesNotCountAsAttempt(t *testing.T) {
 						return "", result(ctx)
 					}
 					for i := range n {
-						h.cloud.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
+						h.aws.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
 					}
 					w := h.StartWorker()
 					elapse(10 * time.Second)
@@ -211,25 +211,25 @@ func TestCancellationByShutdownDoesNotCountAsAttempt(t *testing.T) {
 					}
 					w.Stop()
 					for i := range n {
-						rec := h.cloud.wantState(keyOf(fmt.Sprint("k", i)), store.StateRetryable)
+						rec := h.aws.wantState(keyOf(fmt.Sprint("k", i)), store.StateRetryable)
 						if rec.Retry.Attempt != 0 || rec.Attention.Reasons != 0 {
 							t.Errorf(
 								"record %s has %d attempts and attention reasons %b, want 0 for both",
 								rec.Key.ID, rec.Retry.Attempt, rec.Attention.Reasons)
 						}
 					}
-					if len(h.cloud.deadLetters()) != 0 || len(h.cloud.left()) != n {
+					if len(h.aws.deadLetters()) != 0 || len(h.aws.left()) != n {
 						t.Errorf("%d dead letters and %d messages after shutdown, want 0 and %d",
-							len(h.cloud.deadLetters()), len(h.cloud.left()), n)
+							len(h.aws.deadLetters()), len(h.aws.left()), n)
 					}
 					again.Store(true)
 					h.RunWorkerFor(10 * time.Second)
 					for i := range n {
 						id := fmt.Sprint("k", i)
-						h.cloud.wantState(keyOf(id), store.StateCompleted)
+						h.aws.wantState(keyOf(id), store.StateCompleted)
 						h.WantRuns(id, 2)
 					}
-					h.cloud.wantEmpty()
+					h.aws.wantEmpty()
 				})
 			})
 		}

@@ -31,21 +31,21 @@ import (
 func TestWorkerRecognizesOwnClaimAfterLostResponse(t *testing.T) {
 	for _, lost := range []int{1, 2, 3, 5} { // enough to exercise both the SDK's retries and the engine's
 		t.Run(fmt.Sprint(lost, " lost"), func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
+			withAWS(t, func(t *testing.T, h *harness) {
 				drop := awstest.DropResponse("PutItem")
 				drop.Times = lost
-				h.cloud.server.Inject(drop)
-				id := h.cloud.sendKeyed("k", `{"amount":1}`)
+				h.aws.server.Inject(drop)
+				id := h.aws.sendKeyed("k", `{"amount":1}`)
 				h.RunWorkerFor(30 * time.Second)
 				h.WantRuns("k", 1)
 				es := h.EventsFor(id)
 				if len(es) != 1 || es[0].Outcome != outcome.Claimed || es[0].Disposition != queue.Acked {
 					t.Errorf("got %+v, want a single delivery that is claimed and acked", es)
 				}
-				if rec := h.cloud.wantState(keyOf("k"), store.StateCompleted); rec.Retry.Attempt != 1 {
+				if rec := h.aws.wantState(keyOf("k"), store.StateCompleted); rec.Retry.Attempt != 1 {
 					t.Errorf("got %d attempts, want 1", rec.Retry.Attempt)
 				}
-				h.cloud.wantEmpty()
+				h.aws.wantEmpty()
 			})
 		})
 	}
@@ -56,47 +56,47 @@ func TestWorkerRecognizesOwnClaimAfterLostResponse(t *testing.T) {
 // Reported elsewhere: TTL ran late, so expired items were still found.
 // https://github.com/pallets-eco/flask-session/issues/240
 func TestExpiredItemIsReplacedBeforeTTLDeletesIt(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		day := 24 * time.Hour
-		h.cloud.sendKeyed("k", `{"amount":1}`)
+		h.aws.sendKeyed("k", `{"amount":1}`)
 		h.RunWorkerFor(time.Second)
 		elapse(29*day + time.Minute) // the window, plus margins and rounding
 		if rec, err := engine.FromClient(h.NewConsumer().Dedupe()).Load(t.Context(), keyOf("k")); err != nil ||
 			rec.State != store.StateAbsent {
 			t.Errorf("Load returned %s, %v, want an absent record", rec.State, err)
 		}
-		if rec := h.cloud.record(keyOf("k")); rec.State != store.StateCompleted {
+		if rec := h.aws.record(keyOf("k")); rec.State != store.StateCompleted {
 			t.Fatalf("the item is %s, want the completed item to still exist", rec.State)
 		}
 		h.Handle = func(ctx context.Context, _ *dedupe.Operation, _ order) (string, error) {
 			return "again", wait(ctx, time.Second)
 		}
-		h.cloud.sendKeyed("k", `{"amount":2}`) // The key may now be used for a different request.
-		h.cloud.sendKeyed("k", `{"amount":2}`)
+		h.aws.sendKeyed("k", `{"amount":2}`) // The key may now be used for a different request.
+		h.aws.sendKeyed("k", `{"amount":2}`)
 		one, two := h.StartWorker(), h.StartWorker()
 		elapse(time.Minute)
 		one.Stop()
 		two.Stop()
 		h.WantRuns("k", 2)
-		rec := h.cloud.wantState(keyOf("k"), store.StateCompleted)
+		rec := h.aws.wantState(keyOf("k"), store.StateCompleted)
 		if rec.Retry.Attempt != 1 || rec.Result == nil || string(rec.Result.Body) != `"again"` {
 			t.Errorf("record %+v, want a new one", rec)
 		}
-		h.cloud.wantEmpty()
+		h.aws.wantEmpty()
 	})
 }
 
 // A record keeps deduplicating messages until the last second of the window.
 func TestRecordDeduplicatesUntilEndOfWindow(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
-		h.cloud.access.WaitTime = time.Second // Keep polls short, because shutdown waits for them.
-		h.cloud.sendKeyed("k", `{"amount":1}`)
+	withAWS(t, func(t *testing.T, h *harness) {
+		h.aws.access.WaitTime = time.Second // Keep polls short, because shutdown waits for them.
+		h.aws.sendKeyed("k", `{"amount":1}`)
 		h.RunWorkerFor(time.Second)
 		elapse(29*24*time.Hour - 2*time.Second)
-		h.cloud.sendKeyed("k", `{"amount":1}`)
+		h.aws.sendKeyed("k", `{"amount":1}`)
 		h.RunWorkerFor(time.Second)
 		h.WantRuns("k", 1)
-		h.cloud.wantEmpty()
+		h.aws.wantEmpty()
 	})
 }
 
@@ -104,11 +104,11 @@ func TestRecordDeduplicatesUntilEndOfWindow(t *testing.T) {
 // value and requeues the message with an error that mentions the attribute, while other keys are unaffected. Once the
 // item is deleted, the message runs.
 func TestInvalidExpiryBlocksOnlyItsOwnKey(t *testing.T) {
-	inCloud(t, func(t *testing.T, r *harness) {
-		r.cloud.sendKeyed("bad", `{"amount":1}`)
+	withAWS(t, func(t *testing.T, r *harness) {
+		r.aws.sendKeyed("bad", `{"amount":1}`)
 		r.RunWorkerFor(time.Second)
 		table, id := aws.String(table), &types.AttributeValueMemberS{Value: keyOf("bad").StoreID()}
-		_, err := r.cloud.dynamo.UpdateItem(t.Context(), &dynamodb.UpdateItemInput{
+		_, err := r.aws.dynamo.UpdateItem(t.Context(), &dynamodb.UpdateItemInput{
 			TableName: table, Key: map[string]types.AttributeValue{"id": id},
 			UpdateExpression: aws.String("SET expires_at = :ms"),
 			ExpressionAttributeValues: map[string]types.AttributeValue{
@@ -118,10 +118,10 @@ func TestInvalidExpiryBlocksOnlyItsOwnKey(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		again := r.cloud.sendKeyed("bad", `{"amount":1}`)
+		again := r.aws.sendKeyed("bad", `{"amount":1}`)
 		w := r.StartWorker()
 		for i := range 30 {
-			r.cloud.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
+			r.aws.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
 			elapse(10 * time.Second)
 			r.WantRuns(fmt.Sprint("k", i), 1)
 		}
@@ -130,10 +130,10 @@ func TestInvalidExpiryBlocksOnlyItsOwnKey(t *testing.T) {
 		if e.Disposition != queue.Nacked || e.Err == nil || !strings.Contains(e.Err.Error(), "expires_at") {
 			t.Errorf("got %+v, want it requeued with an error about expires_at", e)
 		}
-		if h := w.Health(); !h.Ready() || len(r.cloud.left()) != 1 {
-			t.Errorf("health %+v and %d messages left, want a ready worker and 1 message", h, len(r.cloud.left()))
+		if h := w.Health(); !h.Ready() || len(r.aws.left()) != 1 {
+			t.Errorf("health %+v and %d messages left, want a ready worker and 1 message", h, len(r.aws.left()))
 		}
-		_, err = r.cloud.dynamo.DeleteItem(t.Context(), &dynamodb.DeleteItemInput{
+		_, err = r.aws.dynamo.DeleteItem(t.Context(), &dynamodb.DeleteItemInput{
 			TableName: table, Key: map[string]types.AttributeValue{"id": id},
 		})
 		if err != nil {
@@ -142,7 +142,7 @@ func TestInvalidExpiryBlocksOnlyItsOwnKey(t *testing.T) {
 		elapse(time.Hour)
 		w.Stop()
 		r.WantRuns("bad", 2)
-		r.cloud.wantEmpty()
+		r.aws.wantEmpty()
 	})
 }
 
@@ -152,7 +152,7 @@ func TestInvalidExpiryBlocksOnlyItsOwnKey(t *testing.T) {
 // https://github.com/aws-powertools/powertools-lambda-typescript/issues/3781
 func TestTableThrottlingDoesNotConsumeAttempts(t *testing.T) {
 	basetest.SkipIfShort(t)
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		const messages = 300
 		n := 0
 		throttled := awstest.Throttle("PutItem")
@@ -160,10 +160,10 @@ func TestTableThrottlingDoesNotConsumeAttempts(t *testing.T) {
 			n++
 			return n/9%10 < 3 // Nine consecutive failures exhaust the combined SDK and engine retries.
 		}
-		h.cloud.server.Inject(throttled)
+		h.aws.server.Inject(throttled)
 		ids := map[string]bool{}
 		for i := range messages {
-			h.cloud.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
+			h.aws.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
 			ids[keyOf(fmt.Sprint("k", i)).StoreID()] = true
 		}
 		if len(ids) != messages {
@@ -172,7 +172,7 @@ func TestTableThrottlingDoesNotConsumeAttempts(t *testing.T) {
 		h.RunWorkerFor(2 * time.Hour)
 		for i := range messages {
 			h.WantRuns(fmt.Sprint("k", i), 1)
-			if rec := h.cloud.record(keyOf(fmt.Sprint("k", i))); rec.Retry.Attempt != 1 {
+			if rec := h.aws.record(keyOf(fmt.Sprint("k", i))); rec.Retry.Attempt != 1 {
 				t.Errorf("k%d: got %d attempts, want 1", i, rec.Retry.Attempt)
 			}
 		}
@@ -181,7 +181,7 @@ func TestTableThrottlingDoesNotConsumeAttempts(t *testing.T) {
 		if n := len(slices.DeleteFunc(slices.Clone(h.Events), heldTooLong)); n != messages {
 			t.Errorf("%d messages were settled %d times, want once each", messages, n)
 		}
-		h.cloud.wantEmpty()
+		h.aws.wantEmpty()
 	})
 }
 
@@ -190,22 +190,22 @@ func TestTableThrottlingDoesNotConsumeAttempts(t *testing.T) {
 // Reported elsewhere: a missing table was ignored, and everything ran without protection.
 // https://github.com/useautumn/autumn/pull/2551
 func TestMissingTableFailsStartup(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
-		h.cloud.dropTable()
-		h.cloud.server.ResetCalls()
+	withAWS(t, func(t *testing.T, h *harness) {
+		h.aws.dropTable()
+		h.aws.server.ResetCalls()
 		err := h.NewConsumer().Run(t.Context())
 		if err == nil || !strings.Contains(err.Error(), table) || !strings.Contains(err.Error(), "eu-west-1") {
 			t.Errorf("Run returned %v, want an error that mentions the table and region", err)
 		}
-		if n := h.cloud.server.CallCount("ReceiveMessage"); n != 0 {
+		if n := h.aws.server.CallCount("ReceiveMessage"); n != 0 {
 			t.Errorf("%d ReceiveMessage calls, want none", n)
 		}
 	})
 }
 
 func TestMissingQueueFailsStartup(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
-		h.cloud.queue += "-missing"
+	withAWS(t, func(t *testing.T, h *harness) {
+		h.aws.queue += "-missing"
 		err := h.NewConsumer().Run(t.Context())
 		if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), "work-missing") {
 			t.Errorf("Run returned %v, want ErrMisconfigured with the queue name", err)
@@ -217,16 +217,16 @@ func TestMissingQueueFailsStartup(t *testing.T) {
 func TestWorkerStopsPollingWhileTableIsInaccessible(t *testing.T) {
 	for _, denied := range []bool{false, true} {
 		t.Run(map[bool]string{false: "removed", true: "access denied"}[denied], func(t *testing.T) {
-			inCloud(t, func(t *testing.T, r *harness) {
+			withAWS(t, func(t *testing.T, r *harness) {
 				w := r.StartWorker()
-				r.cloud.sendKeyed("before", `{"amount":1}`)
+				r.aws.sendKeyed("before", `{"amount":1}`)
 				elapse(time.Second)
 				fix := r.breakTable(denied)
 				elapse(time.Second)
 				for i := range 12 {
-					r.cloud.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
+					r.aws.sendKeyed(fmt.Sprint("k", i), `{"amount":1}`)
 				}
-				r.cloud.server.ResetCalls()
+				r.aws.server.ResetCalls()
 				elapse(10 * time.Minute)
 				if h := w.Health(); h.Ready() || h.StoreErr == nil || !strings.Contains(h.StoreErr.Error(), table) {
 					t.Errorf("health %+v, want it not ready, with the cause", h)
@@ -234,20 +234,20 @@ func TestWorkerStopsPollingWhileTableIsInaccessible(t *testing.T) {
 				if got := r.IDsInRunOrder(); len(got) != 1 {
 					t.Errorf("ran %q, want no new runs while the table is unavailable", got)
 				}
-				if n := r.cloud.server.CallCount("ReceiveMessage"); n > 3 {
+				if n := r.aws.server.CallCount("ReceiveMessage"); n > 3 {
 					t.Errorf("%d ReceiveMessage calls in ten minutes, want polling to stop", n)
 				}
-				if n := r.cloud.server.CallCount("GetItem"); n > 90 {
+				if n := r.aws.server.CallCount("GetItem"); n > 90 {
 					t.Errorf("%d probes in ten minutes, want the worker to back off", n)
 				}
-				for _, m := range r.cloud.left() {
+				for _, m := range r.aws.left() {
 					if m.ReceiveCount > 1 {
 						t.Errorf("message %s was received %d times, want at most once", m.ID, m.ReceiveCount)
 					}
 				}
-				if len(r.cloud.left()) != 12 || len(r.cloud.deadLetters()) != 0 {
+				if len(r.aws.left()) != 12 || len(r.aws.deadLetters()) != 0 {
 					t.Errorf("%d messages left and %d dead letters, want all kept",
-						len(r.cloud.left()), len(r.cloud.deadLetters()))
+						len(r.aws.left()), len(r.aws.deadLetters()))
 				}
 				fix()
 				elapse(5 * time.Minute)
@@ -258,7 +258,7 @@ func TestWorkerStopsPollingWhileTableIsInaccessible(t *testing.T) {
 				for i := range 12 {
 					r.WantRuns(fmt.Sprint("k", i), 1)
 				}
-				r.cloud.wantEmpty()
+				r.aws.wantEmpty()
 			})
 		})
 	}
@@ -266,10 +266,10 @@ func TestWorkerStopsPollingWhileTableIsInaccessible(t *testing.T) {
 
 func (h *harness) breakTable(denied bool) (fix func()) {
 	if !denied {
-		h.cloud.dropTable()
-		return h.cloud.makeTable
+		h.aws.dropTable()
+		return h.aws.makeTable
 	}
-	puts := h.cloud.server.Inject(awstest.FailBefore("PutItem", http.StatusBadRequest, "AccessDeniedException"))
-	gets := h.cloud.server.Inject(awstest.FailBefore("GetItem", http.StatusBadRequest, "AccessDeniedException"))
+	puts := h.aws.server.Inject(awstest.FailBefore("PutItem", http.StatusBadRequest, "AccessDeniedException"))
+	gets := h.aws.server.Inject(awstest.FailBefore("GetItem", http.StatusBadRequest, "AccessDeniedException"))
 	return func() { puts(); gets() }
 }

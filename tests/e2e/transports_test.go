@@ -26,7 +26,7 @@ const overSQS, overKafka = "SQS", "Kafka"
 
 // dualTransport is a fixture with one SQS consumer and one Kafka consumer, which share a table and an operation name.
 type dualTransport struct {
-	*cloud
+	*fakeAWS
 
 	brokers []string
 	options []kgo.Opt
@@ -48,7 +48,7 @@ func onSQSAndKafka(t *testing.T, f func(t *testing.T, b *dualTransport)) {
 		}
 		defer broker.Close()
 		f(t, &dualTransport{
-			cloud: newCloud(t, awstest.New(), "work"), brokers: broker.ListenAddrs(),
+			fakeAWS: newCloud(t, awstest.New(), "work"), brokers: broker.ListenAddrs(),
 			options: []kgo.Opt{kgo.Dialer(network.DialContext), kgo.DisableClientMetrics()},
 			ran:     map[string][]string{}, replayed: map[string][]string{},
 		})

@@ -24,24 +24,24 @@ import (
 // matter how many responses are lost.
 func TestTxIsAppliedOnceWhenResponsesAreLost(t *testing.T) {
 	for _, lost := range []int{0, 1, 4, 10} {
-		inCloud(t, func(t *testing.T, h *harness) {
+		withAWS(t, func(t *testing.T, h *harness) {
 			h.Config.Dedupe.Transactional = true
-			h.cloud.makeBalancesTable()
+			h.aws.makeBalancesTable()
 			h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 				return "booked", creditBalance(op)
 			}
 			drop := awstest.DropResponse("TransactWriteItems")
 			drop.Times = lost
 			if lost > 0 {
-				h.cloud.server.Inject(drop)
+				h.aws.server.Inject(drop)
 			}
-			h.cloud.sendKeyed("k", `{"amount":1}`)
-			h.cloud.sendKeyed("k", `{"amount":1}`)
+			h.aws.sendKeyed("k", `{"amount":1}`)
+			h.aws.sendKeyed("k", `{"amount":1}`)
 			h.RunWorkerFor(5 * time.Minute)
 			h.WantRuns("k", 1)
-			h.cloud.wantState(keyOf("k"), store.StateCompleted)
-			h.cloud.wantBalance("7")
-			h.cloud.wantEmpty()
+			h.aws.wantState(keyOf("k"), store.StateCompleted)
+			h.aws.wantBalance("7")
+			h.aws.wantEmpty()
 		})
 	}
 }
@@ -49,7 +49,7 @@ func TestTxIsAppliedOnceWhenResponsesAreLost(t *testing.T) {
 // balancesTable is the name of the application table that the handler updates in its transaction.
 const balancesTable = "balances"
 
-func (c *cloud) makeBalancesTable() {
+func (c *fakeAWS) makeBalancesTable() {
 	c.t.Helper()
 	_, err := c.dynamo.CreateTable(c.t.Context(), &dynamodb.CreateTableInput{
 		TableName: aws.String(balancesTable), BillingMode: ddb.BillingModePayPerRequest,
@@ -75,7 +75,7 @@ func creditBalance(op *dedupe.Operation) error {
 	}})
 }
 
-func (c *cloud) wantBalance(want string) {
+func (c *fakeAWS) wantBalance(want string) {
 	c.t.Helper()
 	out, err := c.dynamo.GetItem(c.t.Context(), &dynamodb.GetItemInput{
 		TableName: aws.String(balancesTable), Key: entryKey(), ConsistentRead: aws.Bool(true),
@@ -139,12 +139,12 @@ func (d *crashOnTxClient) land(r *http.Request) {
 // startCrashingOnTx starts a worker that uses d as its HTTP client.
 func (h *harness) startCrashingOnTx(d *crashOnTxClient) *worker {
 	h.T.Helper()
-	c := h.cloud
-	defer func() { h.cloud = c }()
+	c := h.aws
+	defer func() { h.aws = c }()
 	d.base, d.cut = c.server.Client(), make(chan struct{})
 	own := *c
 	own.useHTTPClient(d)
-	h.cloud = &own
+	h.aws = &own
 	return h.StartWorker()
 }
 
@@ -163,8 +163,8 @@ func TestTxIsAppliedOnceWhenWorkerIsKilled(t *testing.T) {
 		"arrives after the next run":  {true, 15 * time.Minute, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
-				h.cloud.makeBalancesTable()
+			withAWS(t, func(t *testing.T, h *harness) {
+				h.aws.makeBalancesTable()
 				h.Config.Dedupe.Transactional = true
 				h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 					if h.RunCount("k") > 1 {
@@ -174,7 +174,7 @@ func TestTxIsAppliedOnceWhenWorkerIsKilled(t *testing.T) {
 					}
 					return "booked", creditBalance(op)
 				}
-				h.cloud.sendKeyed("k", `{"amount":1}`)
+				h.aws.sendKeyed("k", `{"amount":1}`)
 				d := &crashOnTxClient{lands: c.lands, after: c.after}
 				dead := h.startCrashingOnTx(d)
 				elapse(5 * time.Second)
@@ -183,13 +183,13 @@ func TestTxIsAppliedOnceWhenWorkerIsKilled(t *testing.T) {
 				w := h.StartWorker()
 				elapse(20 * time.Minute)
 				d.landed.Wait()
-				h.cloud.sendKeyed("k", `{"amount":1}`)
+				h.aws.sendKeyed("k", `{"amount":1}`)
 				elapse(time.Minute)
 				w.Stop()
 				h.WantRuns("k", c.runs)
-				h.cloud.wantState(keyOf("k"), store.StateCompleted)
-				h.cloud.wantBalance("7")
-				h.cloud.wantEmpty()
+				h.aws.wantState(keyOf("k"), store.StateCompleted)
+				h.aws.wantBalance("7")
+				h.aws.wantEmpty()
 			})
 		})
 	}

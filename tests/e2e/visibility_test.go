@@ -35,7 +35,7 @@ func (h blackholeClient) Do(r *http.Request) (*http.Response, error) {
 // Worker A holds messages m1 to m3 of one group when it loses its connection to SQS, but not to the table. After the
 // visibility timeout expires, worker B dead-letters m2 and completes m3. Worker A must not run m2 after that.
 func TestWorkerCutOffFromSQSPreservesGroupOrder(t *testing.T) {
-	inFIFOCloud(t, func(t *testing.T, h *harness) {
+	withFIFO(t, func(t *testing.T, h *harness) {
 		h.Config.Dedupe.MaxAttempts = 2
 		var mu sync.Mutex
 		var effects []string
@@ -52,10 +52,10 @@ func TestWorkerCutOffFromSQSPreservesGroupOrder(t *testing.T) {
 			effects = append(effects, op.Key().ID)
 			return "done", nil
 		}
-		cut := *h.cloud
-		cut.useHTTPClient(blackholeClient{h.cloud.server.Client(), &out})
-		h.cloud.sendToGroup("g", "m1", "m2", "m3")
-		c, err := workertest.NewConsumer(workertest.Operation, cut.source(), h.cloud.records(),
+		cut := *h.aws
+		cut.useHTTPClient(blackholeClient{h.aws.server.Client(), &out})
+		h.aws.sendToGroup("g", "m1", "m2", "m3")
+		c, err := workertest.NewConsumer(workertest.Operation, cut.source(), h.aws.records(),
 			consumer.JSON(h.CountAndHandle), h.Config)
 		if err != nil {
 			t.Fatal(err)
@@ -94,11 +94,11 @@ func TestFIFOGroupMakesProgressWhileVisibilityCallsFail(t *testing.T) {
 		"no response, small group": {silent, 5, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
+			withAWS(t, func(t *testing.T, h *harness) {
 				keys := strings.Split("abcdefghij"[:c.messages], "")
-				h.cloud.useFIFO(strconv.Itoa(c.seconds), 100)
-				h.cloud.sendToGroup("anna", keys...)
-				h.cloud.server.Inject(c.fault)
+				h.aws.useFIFO(strconv.Itoa(c.seconds), 100)
+				h.aws.sendToGroup("anna", keys...)
+				h.aws.server.Inject(c.fault)
 				h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
 					if op.Key().ID == "a" {
 						elapse(time.Duration(c.seconds) * time.Second * 3 / 2)
@@ -110,7 +110,7 @@ func TestFIFOGroupMakesProgressWhileVisibilityCallsFail(t *testing.T) {
 				if got := h.IDsInRunOrder(); !slices.Equal(got, keys) {
 					t.Errorf("got runs %q, want %q", got, keys)
 				}
-				h.cloud.wantEmpty()
+				h.aws.wantEmpty()
 				w.Stop()
 			})
 		})

@@ -35,10 +35,10 @@ func TestShortWindowIsRejected(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
-				h.cloud.set(h.cloud.dead, "MessageRetentionPeriod", c.dead)
+			withAWS(t, func(t *testing.T, h *harness) {
+				h.aws.set(h.aws.dead, "MessageRetentionPeriod", c.dead)
 				h.Config.Dedupe.Window = 15 * time.Minute
-				h.cloud.sendKeyed("k", `{"amount":1}`)
+				h.aws.sendKeyed("k", `{"amount":1}`)
 				err := h.NewConsumer().Run(t.Context())
 				if !errors.Is(err, queue.ErrMisconfigured) {
 					t.Errorf("got %v, want a configuration error", err)
@@ -49,7 +49,7 @@ func TestShortWindowIsRejected(t *testing.T) {
 						t.Errorf("got %v, want it to contain %q", err, want)
 					}
 				}
-				if n := h.cloud.server.CallCount("ReceiveMessage"); n != 0 {
+				if n := h.aws.server.CallCount("ReceiveMessage"); n != 0 {
 					t.Errorf("%d receives, want none", n)
 				}
 				h.WantNoRunsOrStoreCalls()
@@ -58,7 +58,7 @@ func TestShortWindowIsRejected(t *testing.T) {
 	}
 }
 
-func (c *cloud) set(url, name, v string) {
+func (c *fakeAWS) set(url, name, v string) {
 	c.t.Helper()
 	in := &sqs.SetQueueAttributesInput{QueueUrl: &url, Attributes: map[string]string{name: v}}
 	if _, err := c.sqs.SetQueueAttributes(c.t.Context(), in); err != nil {
@@ -77,11 +77,11 @@ func (h *harness) shortWindow() *logBuffer {
 // With AcceptShortWindow set, the worker starts and logs the justification. A duplicate that is delivered 20 minutes
 // after it was sent is dead-lettered as too old instead of running again.
 func TestAcceptShortWindowDeadLettersLateDuplicate(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		log := h.shortWindow()
-		h.cloud.sendKeyed("k", `{"amount":1}`)
-		late := h.cloud.sendKeyed("k", `{"amount":1}`)
-		h.cloud.hide(t, late, 20*time.Minute)
+		h.aws.sendKeyed("k", `{"amount":1}`)
+		late := h.aws.sendKeyed("k", `{"amount":1}`)
+		h.aws.hide(t, late, 20*time.Minute)
 		w := h.StartWorker()
 		elapse(10 * time.Minute)
 		h.WantRuns("k", 1)
@@ -93,7 +93,7 @@ func TestAcceptShortWindowDeadLettersLateDuplicate(t *testing.T) {
 			!errors.Is(e.Err, dedupe.ErrOlderThanWindow) {
 			t.Errorf("got %+v for the late copy, want it dead-lettered as too old", e)
 		}
-		detail := h.cloud.wantDead(deadletter.OlderThanWindow, `{"amount":1}`).Attributes["Claimonce-Detail"]
+		detail := h.aws.wantDead(deadletter.OlderThanWindow, `{"amount":1}`).Attributes["Claimonce-Detail"]
 		for _, want := range []string{"2000-01-01T00:00:00Z", "14m50s"} {
 			if !strings.Contains(detail, want) {
 				t.Errorf("got detail %q, want %q in it", detail, want)
@@ -108,7 +108,7 @@ func TestAcceptShortWindowDeadLettersLateDuplicate(t *testing.T) {
 }
 
 // hide makes a message invisible for d, as if a worker had received it and then crashed.
-func (c *cloud) hide(t *testing.T, id string, d time.Duration) {
+func (c *fakeAWS) hide(t *testing.T, id string, d time.Duration) {
 	t.Helper()
 	for {
 		out, err := c.sqs.ReceiveMessage(t.Context(), &sqs.ReceiveMessageInput{
@@ -138,19 +138,19 @@ func (c *cloud) hide(t *testing.T, id string, d time.Duration) {
 // The window starts at completion, not at the claim. With a 10-minute handler and a 15-minute window, a duplicate is
 // therefore still recognized 20 minutes after the claim.
 func TestWindowStartsAtCompletion(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
+	withAWS(t, func(t *testing.T, h *harness) {
 		h.shortWindow()
 		h.Handle = workertest.SlowHandler(10 * time.Minute)
 		began := time.Now()
-		h.cloud.sendKeyed("k", `{"amount":1}`)
+		h.aws.sendKeyed("k", `{"amount":1}`)
 		w := h.StartWorker()
 		elapse(20 * time.Minute)
-		rec := h.cloud.wantState(keyOf("k"), store.StateCompleted)
+		rec := h.aws.wantState(keyOf("k"), store.StateCompleted)
 		if rec.ExpiresAt.Before(began.Add(25 * time.Minute)) {
 			t.Errorf("the record expires %v after the claim, want at least 25m (10m handler + 15m window)",
 				rec.ExpiresAt.Sub(began))
 		}
-		copied := h.cloud.sendKeyed("k", `{"amount":1}`)
+		copied := h.aws.sendKeyed("k", `{"amount":1}`)
 		elapse(time.Minute)
 		w.Stop()
 		h.WantRuns("k", 1)
@@ -162,10 +162,10 @@ func TestWindowStartsAtCompletion(t *testing.T) {
 
 // A message's age is measured from when it was sent, so it includes the queue's delivery delay.
 func TestMessageAgeIncludesDeliveryDelay(t *testing.T) {
-	inCloud(t, func(t *testing.T, h *harness) {
-		h.cloud.set(h.cloud.queue, "DelaySeconds", "900")
+	withAWS(t, func(t *testing.T, h *harness) {
+		h.aws.set(h.aws.queue, "DelaySeconds", "900")
 		h.shortWindow()
-		id := h.cloud.sendKeyed("k", `{"amount":1}`)
+		id := h.aws.sendKeyed("k", `{"amount":1}`)
 		w := h.StartWorker()
 		elapse(16 * time.Minute)
 		w.Stop()
@@ -188,17 +188,17 @@ func TestRedrivenDeadLetterKeepsItsAge(t *testing.T) {
 		"too old but explicitly accepted": {29 * 24 * time.Hour, "checked by hand", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inCloud(t, func(t *testing.T, h *harness) {
+			withAWS(t, func(t *testing.T, h *harness) {
 				h.Config.AcceptOlderThanWindow = c.accept
 				h.Config.Tenant = consumer.TenantAttribute("Tenant") // This mistake dead-letters the message.
-				h.cloud.sendKeyed("k", `{"amount":1}`)
+				h.aws.sendKeyed("k", `{"amount":1}`)
 				h.RunWorkerFor(time.Minute)
 				h.WantNoRunsOrStoreCalls()
-				dead := h.cloud.takeDead(t)
+				dead := h.aws.takeDead(t)
 				h.Config.Tenant = consumer.TenantSource{}
 				elapse(c.after)
-				if _, err := h.cloud.sqs.SendMessage(t.Context(), &sqs.SendMessageInput{
-					QueueUrl: &h.cloud.queue, MessageBody: dead.Body, MessageAttributes: dead.MessageAttributes,
+				if _, err := h.aws.sqs.SendMessage(t.Context(), &sqs.SendMessageInput{
+					QueueUrl: &h.aws.queue, MessageBody: dead.Body, MessageAttributes: dead.MessageAttributes,
 				}); err != nil {
 					t.Fatal(err)
 				}
@@ -208,7 +208,7 @@ func TestRedrivenDeadLetterKeepsItsAge(t *testing.T) {
 				h.WantRuns("k", c.runs)
 				h.wantTooOld(w, c.accept != "")
 				if c.runs == 0 {
-					h.cloud.wantDead(deadletter.OlderThanWindow, `{"amount":1}`)
+					h.aws.wantDead(deadletter.OlderThanWindow, `{"amount":1}`)
 				}
 			})
 		})
@@ -230,7 +230,7 @@ func (h *harness) wantTooOld(w *worker, want bool) {
 }
 
 // takeDead removes the only message from the dead-letter queue and returns it.
-func (c *cloud) takeDead(t *testing.T) types.Message {
+func (c *fakeAWS) takeDead(t *testing.T) types.Message {
 	t.Helper()
 	out, err := c.sqs.ReceiveMessage(t.Context(),
 		&sqs.ReceiveMessageInput{QueueUrl: &c.dead, MessageAttributeNames: []string{"All"}})

@@ -75,7 +75,7 @@ func TestMalformedKafkaMessagesAreDeadLettered(t *testing.T) {
 		source := kafka.Topic("work", kafka.Config{
 			Brokers: broker.ListenAddrs(), Group: "g", DeadLetter: "dead", Options: options,
 		})
-		j.work(t, "Kafka", source, newCloud(t).store(t), func() int {
+		j.work(t, "Kafka", source, newFakeAWS(t).store(t), func() int {
 			committed, err := admin.FetchOffsets(t.Context(), "g")
 			if err != nil {
 				t.Error(err)

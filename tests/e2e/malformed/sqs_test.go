@@ -48,21 +48,21 @@ func sqsKinds() map[string]func(*input, int) {
 	}
 }
 
-type cloud struct {
+type fakeAWS struct {
 	server *awstest.Server
 	queues *awssqs.Client
 	tables *dynamodb.Client
 	url    string
 }
 
-func newCloud(t *testing.T) *cloud {
+func newFakeAWS(t *testing.T) *fakeAWS {
 	t.Helper()
 	server := awstest.New()
 	cfg := aws.Config{
 		Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		HTTPClient: server.Client(), BaseEndpoint: aws.String("http://aws.invalid"),
 	}
-	c := &cloud{server: server, queues: awssqs.NewFromConfig(cfg), tables: dynamodb.NewFromConfig(cfg)}
+	c := &fakeAWS{server: server, queues: awssqs.NewFromConfig(cfg), tables: dynamodb.NewFromConfig(cfg)}
 	if _, err := dynamo.Setup(t.Context(), c.tables, table); err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +73,7 @@ func newCloud(t *testing.T) *cloud {
 	return c
 }
 
-func (c *cloud) queue(t *testing.T, name string, attributes map[string]string) string {
+func (c *fakeAWS) queue(t *testing.T, name string, attributes map[string]string) string {
 	t.Helper()
 	out, err := c.queues.CreateQueue(t.Context(), &awssqs.CreateQueueInput{QueueName: &name, Attributes: attributes})
 	if err != nil {
@@ -82,7 +82,7 @@ func (c *cloud) queue(t *testing.T, name string, attributes map[string]string) s
 	return *out.QueueUrl
 }
 
-func (c *cloud) store(t *testing.T) *dynamo.Store {
+func (c *fakeAWS) store(t *testing.T) *dynamo.Store {
 	t.Helper()
 	s, err := dynamo.New(c.tables, table, dynamo.Config{})
 	if err != nil {
@@ -91,7 +91,7 @@ func (c *cloud) store(t *testing.T) *dynamo.Store {
 	return s
 }
 
-func (c *cloud) send(t *testing.T, s *input) (id string) {
+func (c *fakeAWS) send(t *testing.T, s *input) (id string) {
 	t.Helper()
 	attrs := map[string]types.MessageAttributeValue{}
 	for _, a := range s.attrs {
@@ -124,7 +124,7 @@ func overSQS(
 ) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c, j := newCloud(t), newChecker(malformed/part)
+		c, j := newFakeAWS(t), newChecker(malformed/part)
 		for _, s := range generateInputs(messages/part, own) {
 			for range 1 + s.copies {
 				j.expect(c.send(t, wrapped(&s)), &s)

@@ -27,9 +27,9 @@ import (
 
 const table = "claimonce"
 
-// cloud is an in-process emulation of SQS and DynamoDB that runs on the synctest clock. Workers access it through the
+// fakeAWS is an in-process emulation of SQS and DynamoDB that runs on the synctest clock. Workers access it through the
 // real adapter, store and AWS SDK.
-type cloud struct {
+type fakeAWS struct {
 	t      *testing.T
 	server *awstest.Server
 	cfg    aws.Config
@@ -40,23 +40,23 @@ type cloud struct {
 	access adapter.Config // SQS adapter config used by every worker
 }
 
-// inCloud runs f in a synctest bubble, with a harness backed by an emulated SQS queue and DynamoDB table.
-func inCloud(t *testing.T, f func(t *testing.T, h *harness)) {
+// withAWS runs f in a synctest bubble, with a harness backed by an emulated SQS queue and DynamoDB table.
+func withAWS(t *testing.T, f func(t *testing.T, h *harness)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
-		h.cloud = newCloud(t, awstest.New(), "work")
+		h.aws = newCloud(t, awstest.New(), "work")
 		f(t, h)
 	})
 }
 
-func newCloud(t *testing.T, server *awstest.Server, name string) *cloud {
+func newCloud(t *testing.T, server *awstest.Server, name string) *fakeAWS {
 	t.Helper()
 	cfg := aws.Config{
 		Region: "eu-west-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 		HTTPClient: server.Client(), BaseEndpoint: aws.String("http://aws.invalid"),
 	}
-	c := &cloud{t: t, server: server, cfg: cfg, sqs: sqs.NewFromConfig(cfg), dynamo: dynamodb.NewFromConfig(cfg)}
+	c := &fakeAWS{t: t, server: server, cfg: cfg, sqs: sqs.NewFromConfig(cfg), dynamo: dynamodb.NewFromConfig(cfg)}
 	c.dead = c.makeQueue(name+"-dead", map[string]string{"MessageRetentionPeriod": "1209600"})
 	policy, err := json.Marshal(map[string]any{"deadLetterTargetArn": c.arn(c.dead), "maxReceiveCount": 1000})
 	if err != nil {
@@ -69,7 +69,7 @@ func newCloud(t *testing.T, server *awstest.Server, name string) *cloud {
 
 // withBreakableConn returns a copy of c that uses its own connection, along with that connection so that the test can
 // cut it.
-func (c *cloud) withBreakableConn() (*cloud, *breakableConn) {
+func (c *fakeAWS) withBreakableConn() (*fakeAWS, *breakableConn) {
 	p := &breakableConn{base: c.server.Client(), cut: make(chan struct{})}
 	own := *c
 	own.useHTTPClient(p)
@@ -77,7 +77,7 @@ func (c *cloud) withBreakableConn() (*cloud, *breakableConn) {
 }
 
 // useHTTPClient replaces the AWS clients with ones that send their requests through conn.
-func (c *cloud) useHTTPClient(conn aws.HTTPClient) {
+func (c *fakeAWS) useHTTPClient(conn aws.HTTPClient) {
 	c.cfg.HTTPClient = conn
 	c.sqs, c.dynamo = sqs.NewFromConfig(c.cfg), dynamodb.NewFromConfig(c.cfg)
 }
@@ -124,7 +124,7 @@ func (p *breakableConn) Do(r *http.Request) (*http.Response, error) {
 	}
 }
 
-func (c *cloud) makeQueue(name string, attributes map[string]string) (url string) {
+func (c *fakeAWS) makeQueue(name string, attributes map[string]string) (url string) {
 	c.t.Helper()
 	out, err := c.sqs.CreateQueue(c.t.Context(), &sqs.CreateQueueInput{QueueName: &name, Attributes: attributes})
 	if err != nil {
@@ -133,7 +133,7 @@ func (c *cloud) makeQueue(name string, attributes map[string]string) (url string
 	return *out.QueueUrl
 }
 
-func (c *cloud) arn(url string) string {
+func (c *fakeAWS) arn(url string) string {
 	c.t.Helper()
 	out, err := c.sqs.GetQueueAttributes(c.t.Context(), &sqs.GetQueueAttributesInput{
 		QueueUrl: &url, AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameQueueArn},
@@ -144,7 +144,7 @@ func (c *cloud) arn(url string) string {
 	return out.Attributes["QueueArn"]
 }
 
-func (c *cloud) makeTable() {
+func (c *fakeAWS) makeTable() {
 	c.t.Helper()
 	rep, err := dynamo.Setup(c.t.Context(), c.dynamo, table)
 	if err != nil || len(rep.Problems) > 0 {
@@ -152,7 +152,7 @@ func (c *cloud) makeTable() {
 	}
 }
 
-func (c *cloud) dropTable() {
+func (c *fakeAWS) dropTable() {
 	c.t.Helper()
 	_, err := c.dynamo.DeleteTable(c.t.Context(), &dynamodb.DeleteTableInput{TableName: aws.String(table)})
 	if err != nil {
@@ -161,7 +161,7 @@ func (c *cloud) dropTable() {
 }
 
 // source returns a new SQS source for one worker.
-func (c *cloud) source() queue.Source {
+func (c *fakeAWS) source() queue.Source {
 	c.t.Helper()
 	s, err := adapter.New(c.sqs, c.queue, c.access)
 	if err != nil {
@@ -170,7 +170,7 @@ func (c *cloud) source() queue.Source {
 	return s
 }
 
-func (c *cloud) records() *dynamo.Store {
+func (c *fakeAWS) records() *dynamo.Store {
 	c.t.Helper()
 	s, err := dynamo.New(c.dynamo, table, dynamo.Config{})
 	if err != nil {
@@ -180,7 +180,7 @@ func (c *cloud) records() *dynamo.Store {
 }
 
 // send sends a message and returns its id.
-func (c *cloud) send(body string, attributes map[string]types.MessageAttributeValue) string {
+func (c *fakeAWS) send(body string, attributes map[string]types.MessageAttributeValue) string {
 	c.t.Helper()
 	out, err := c.sqs.SendMessage(c.t.Context(), &sqs.SendMessageInput{
 		QueueUrl: &c.queue, MessageBody: &body, MessageAttributes: attributes,
@@ -192,7 +192,7 @@ func (c *cloud) send(body string, attributes map[string]types.MessageAttributeVa
 }
 
 // sendKeyed sends a message with an idempotency key and returns its id. Extra attributes are given as name-value pairs.
-func (c *cloud) sendKeyed(key, body string, pairs ...string) string {
+func (c *fakeAWS) sendKeyed(key, body string, pairs ...string) string {
 	c.t.Helper()
 	attrs := map[string]types.MessageAttributeValue{}
 	for p := range slices.Chunk(append([]string{queue.DefaultKeyAttribute, key}, pairs...), 2) {
@@ -205,8 +205,8 @@ func stringValue(s string) types.MessageAttributeValue {
 	return types.MessageAttributeValue{DataType: aws.String("String"), StringValue: &s}
 }
 
-func (c *cloud) left() []awstest.Message        { return c.server.Messages(queueName(c.queue)) }
-func (c *cloud) deadLetters() []awstest.Message { return c.server.Messages(queueName(c.dead)) }
+func (c *fakeAWS) left() []awstest.Message        { return c.server.Messages(queueName(c.queue)) }
+func (c *fakeAWS) deadLetters() []awstest.Message { return c.server.Messages(queueName(c.dead)) }
 
 func queueName(url string) string {
 	for i := len(url) - 1; i >= 0; i-- {
@@ -217,7 +217,7 @@ func queueName(url string) string {
 	return url
 }
 
-func (c *cloud) record(key dedupe.Key) store.Record {
+func (c *fakeAWS) record(key dedupe.Key) store.Record {
 	c.t.Helper()
 	rec, err := c.records().Load(c.t.Context(), key)
 	if err != nil {
@@ -226,7 +226,7 @@ func (c *cloud) record(key dedupe.Key) store.Record {
 	return rec
 }
 
-func (c *cloud) wantState(key dedupe.Key, want store.State) store.Record {
+func (c *fakeAWS) wantState(key dedupe.Key, want store.State) store.Record {
 	c.t.Helper()
 	rec := c.record(key)
 	if rec.State != want {
@@ -236,7 +236,7 @@ func (c *cloud) wantState(key dedupe.Key, want store.State) store.Record {
 }
 
 // wantEmpty checks that both the work queue and the dead-letter queue are empty.
-func (c *cloud) wantEmpty() {
+func (c *fakeAWS) wantEmpty() {
 	c.t.Helper()
 	if got := c.left(); len(got) != 0 {
 		c.t.Errorf("got %d messages left in the queue, want none; first: %+v", len(got), got[0])
@@ -247,7 +247,7 @@ func (c *cloud) wantEmpty() {
 }
 
 // wantDead returns the dead letter with the given reason and body, and fails the test if there is none.
-func (c *cloud) wantDead(reason, body string) awstest.Message {
+func (c *fakeAWS) wantDead(reason, body string) awstest.Message {
 	c.t.Helper()
 	for _, m := range c.deadLetters() {
 		if m.Attributes["Claimonce-Reason"] == reason && m.Body == body {
@@ -259,7 +259,7 @@ func (c *cloud) wantDead(reason, body string) awstest.Message {
 }
 
 // setMaxReceives sets maxReceiveCount in the queue's redrive policy.
-func (c *cloud) setMaxReceives(n int) {
+func (c *fakeAWS) setMaxReceives(n int) {
 	c.t.Helper()
 	policy, err := json.Marshal(map[string]any{"deadLetterTargetArn": c.arn(c.dead), "maxReceiveCount": n})
 	if err != nil {
@@ -273,7 +273,7 @@ func (c *cloud) setMaxReceives(n int) {
 	}
 }
 
-func (c *cloud) sendMany(prefix string, n int) {
+func (c *fakeAWS) sendMany(prefix string, n int) {
 	for i := range n {
 		c.sendKeyed(fmt.Sprint(prefix, i), `{}`)
 	}
