@@ -104,7 +104,7 @@ func TestCompareRejectsBadInputBeforeItScans(t *testing.T) {
 			{"- --id= --reference=", "specify a column", exitUsage},
 			{"- --from 2000-01-02 --to 2000-01-02", "the following day", exitUsage},
 			{"- --from 2000-01-02T10:00:00", "is not a time", exitUsage},
-			{"- --paid id", "column=value pair", exitUsage},
+			{"- --paid id", "a column and a value", exitUsage},
 			{"-" + keys, "--step refund", exitUsage},
 			{"- --step refund --from 2000-01-02" + keys, "cannot be used with --keys", exitUsage},
 			{"- --step refund --keys " + h.file("keys.txt", "order-1\n"), "would count as paid", exitUsage},
