@@ -124,7 +124,7 @@ func TestMessageIsDeadLetteredIfOutboxSendFailsForADay(t *testing.T) {
 		h.WantRuns("k", 1)
 		d := h.WantDeadLetter("m-k", deadletter.OutboxUnsent)
 		n := len(h.EventsFor("m-k"))
-		if n < 24 || n > 70 || d.State != rules.StateCompleted || !strings.Contains(d.RedriveAdvice, "skipped") {
+		if n < 24 || n > 70 || d.State != rules.StateCompleted || !strings.Contains(d.RedriveAdvice, "not run again") {
 			t.Errorf("got %d receives and dead letter %+v, want about 35 receives and redrive advice", n, d.Settlement)
 		}
 		again := message("k", `{"amount":1}`)
