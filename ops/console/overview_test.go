@@ -64,7 +64,7 @@ func TestAFailedPollKeepsTheOldListAndShowsItsAge(t *testing.T) {
 		w.OpenPage("").WantHTML("Cannot tell", "the server is down", "5 min ago", "stale", "order-17")
 		w.Store.ListErr = nil
 		advanceTime(10 * time.Second)
-		w.OpenPage("").WantHTML("1 operation needs you", "waited 5 min", "Waiting operations").WantAbsent("stale")
+		w.OpenPage("").WantHTML("1 operation needs you", "waiting for 5 min", "Waiting operations").WantAbsent("stale")
 	})
 }
 
@@ -119,7 +119,7 @@ func TestOverviewSortsBySeverityThenAge(t *testing.T) {
 			w.AddUnknownRefunds(id)
 		}
 		w.EditRecord("order-17", claimedByReconciler)
-		w.OpenPage("").WantHTML("2 operations need you", "waited 1 min",
+		w.OpenPage("").WantHTML("2 operations need you", "waiting for 1 min",
 			"<h2>Unknown", "order-3", "order-2", "Unknown, reconciling", "order-17")
 	})
 }
@@ -239,7 +239,7 @@ func TestABacklogOfUnsentMessagesDoesNotHideAnUnknownOutcome(t *testing.T) {
 		}
 		advanceTime(time.Hour)
 		w.EditRecord("order-17", func(r *store.Record) { r.Attention.At = time.Now() })
-		w.OpenPage("").WantHTML("At least", "waited 60 min", "<h2>Unknown", "order-17", "Enqueued, messages not sent").
+		w.OpenPage("").WantHTML("At least", "waiting for 60 min", "<h2>Unknown", "order-17", "Enqueued, messages not sent").
 			WantAbsent("5,001")
 	})
 }
