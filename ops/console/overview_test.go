@@ -239,7 +239,8 @@ func TestABacklogOfUnsentMessagesDoesNotHideAnUnknownOutcome(t *testing.T) {
 		}
 		advanceTime(time.Hour)
 		w.EditRecord("order-17", func(r *store.Record) { r.Attention.At = time.Now() })
-		w.OpenPage("").WantHTML("At least", "waiting for 60 min", "<h2>Unknown", "order-17", "Enqueued, messages not sent").
+		w.OpenPage("").
+			WantHTML("At least", "waiting for 60 min", "<h2>Unknown", "order-17", "Enqueued, messages not sent").
 			WantAbsent("5,001")
 	})
 }

@@ -60,7 +60,7 @@ func (r *chunkJoiningReader) Read(to []byte) (int, error) {
 	return n, nil
 }
 
-// readNormalizedLine reads through the next LF and converts all line endings to LF. Besides CRLF, it handles CR CR LF,
+// readNormalizedLine reads through the next LF and converts all line endings to LF. Besides CRLF, it handles "\r\r\n",
 // written by Python on Windows, and a bare CR, written by Excel for Macintosh.
 func readNormalizedLine(in *bufio.Reader) ([]byte, error) {
 	line, err := in.ReadBytes('\n')
