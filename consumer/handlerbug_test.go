@@ -1,0 +1,124 @@
+package consumer_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
+	"github.com/claimonce/claimonce/store"
+)
+
+func TestPanicBlocksItsGroupForHalfAnHourAtMost(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		arrange func(*harness)
+		reason  string
+	}{
+		"AtLeastOnce":     {func(*harness) {}, deadletter.Exhausted},
+		"long visibility": {func(h *harness) { h.Queue.Visibility = 4 * time.Hour }, deadletter.Exhausted},
+		"AtMostOnce":      {func(h *harness) { h.Config.Recovery = dedupe.AtMostOnce() }, deadletter.OutcomeUnknown},
+		"Lookup": {
+			func(h *harness) { h.UseLookup(workertest.FixedLookup(false, nil)) }, deadletter.OutcomeUnknown,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withReceiveLimit(t, 100, func(_ *testing.T, h *harness) {
+				c.arrange(h)
+				h.Handle = workertest.SingleStepHandler(panicUnlessFollower)
+				h.Queue.Send(workertest.MessagesInGroup("g", "k", "follower")...)
+				h.Queue.Send(message("alone", `{}`))
+				defer h.StartWorker().Stop()
+				elapse(20 * time.Minute)
+				h.WantRuns("follower", 0)
+				elapse(10 * time.Minute)
+				h.wantListedDeadLetter(c.reason)
+				h.WantRuns("follower", 1)
+				if h.Queue.UnsettledCount() != 1 {
+					h.T.Error("got an empty queue, want the ungrouped message to still be retrying")
+				}
+			})
+		})
+	}
+}
+
+func TestPanicAfterUnknownStepBlocksItsGroupForHalfAnHourAtMost(t *testing.T) {
+	t.Parallel()
+	withReceiveLimit(t, 100, func(_ *testing.T, h *harness) {
+		h.Config.Recovery = dedupe.AtMostOnce()
+		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+			if op.Key().ID == "follower" {
+				return "done", nil
+			}
+			_, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
+				return "", dedupe.Unknown(errPlain)
+			})
+			panic(err)
+		}
+		h.Queue.Send(workertest.MessagesInGroup("g", "k", "follower")...)
+		defer h.StartWorker().Stop()
+		elapse(30 * time.Minute)
+		h.wantListedDeadLetter(deadletter.OutcomeUnknown)
+		h.WantRuns("follower", 1)
+	})
+}
+
+func TestRejectedSuccessBlocksItsGroupForHalfAnHourAtMost(t *testing.T) {
+	t.Parallel()
+	withReceiveLimit(t, 100, func(_ *testing.T, h *harness) {
+		h.Config.Recovery = dedupe.AtMostOnce()
+		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+			if op.Key().ID == "follower" || op.Attempt() > 1 {
+				return "canceled", nil
+			}
+			return dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) { return "", errBankBusy })
+		}
+		h.Queue.Send(workertest.MessagesInGroup("g", "k", "follower")...)
+		defer h.StartWorker().Stop()
+		elapse(30 * time.Minute)
+		h.wantListedDeadLetter(deadletter.OutcomeUnknown)
+		h.WantRuns("follower", 1)
+	})
+}
+
+func panicUnlessFollower(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+	if op.Key().ID != "follower" {
+		panic("index out of range")
+	}
+	return "done", nil
+}
+
+type sourceWithoutDeadLetterQueue struct{ queue.Source }
+
+func (s sourceWithoutDeadLetterQueue) Describe() queue.Capabilities {
+	caps := s.Source.Describe()
+	caps.MaxReceives, caps.NoDeadLetterQueue = 0, true
+	return caps
+}
+
+func TestPanicInAGroupIsRetriedAfterAnOutageOrWithoutADeadLetterQueue(t *testing.T) {
+	t.Parallel()
+	for _, afterOutage := range []bool{true, false} {
+		withReceiveLimit(t, 100, func(_ *testing.T, h *harness) {
+			if !afterOutage {
+				h.Source = sourceWithoutDeadLetterQueue{h.Queue}
+			}
+			end := time.Now().Add(30 * time.Minute)
+			h.Handle = func(_ context.Context, op *dedupe.Operation, _ order) (string, error) {
+				switch early := time.Now().Before(end); {
+				case early && afterOutage:
+					return "", dedupe.Unavailable(errPlain)
+				case early, op.Attempt() == 1:
+					panic("index out of range")
+				}
+				return "done", nil
+			}
+			h.Queue.Send(workertest.MessagesInGroup("g", "k")...)
+			h.RunWorkerFor(45 * time.Minute)
+			h.WantState("k", store.StateCompleted)
+		})
+	}
+}
