@@ -98,7 +98,7 @@ func runChecksAndCleanUp(
 		return err
 	}
 	verdicts := checkAllFacts(ctx, w, p)
-	if ctx.Err() != nil {
+	if ctx.Err() != nil && !o.keep {
 		fmt.Fprintln(stdout, "Interrupted: deleting the created resources. Interrupt again to skip cleanup.")
 	}
 	left := w.cleanUpUnlessKept(ctx, o.keep, stdout)
@@ -106,6 +106,8 @@ func runChecksAndCleanUp(
 	switch {
 	case left != nil:
 		return fmt.Errorf("cleanup failed; manually delete the resources tagged %s=%s: %w", tagName, tagValue, left)
+	case ctx.Err() != nil && o.keep:
+		return errors.New("interrupted; the created resources were kept")
 	case ctx.Err() != nil:
 		return errors.New("interrupted; the created resources were deleted")
 	case !allVerdictsAcceptable(verdicts):

@@ -175,6 +175,21 @@ func TestKeepFlagSkipsCleanup(t *testing.T) {
 	})
 }
 
+func TestInterruptWithKeepFlagDoesNotReportDeletion(t *testing.T) {
+	bubble(t, func(h *harness) {
+		ctx, interrupt := context.WithCancel(h.Context())
+		facts := factsToCheck{facts: []awsFact{queueFact(func(context.Context, *awsEnv) error {
+			interrupt()
+			return nil
+		})}}
+		var out bytes.Buffer
+		err := runChecksAndCleanUp(ctx, options{prefix: "test-", keep: true}, facts, h.sqs, h.dynamo, &out)
+		if err == nil || !strings.Contains(err.Error(), "were kept") || strings.Contains(out.String(), "deleting") {
+			t.Errorf("got %v, want it to say that the resources were kept; output:\n%s", err, out.String())
+		}
+	})
+}
+
 func TestInvalidArgumentsAreRejected(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
