@@ -47,34 +47,37 @@ func TestPanicBlocksItsGroupForHalfAnHourAtMost(t *testing.T) {
 
 func TestPanicAfterUnknownStepBlocksItsGroupForHalfAnHourAtMost(t *testing.T) {
 	t.Parallel()
+	wantGroupUnblockedInHalfAnHour(t, func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		_, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
+			return "", dedupe.Unknown(errPlain)
+		})
+		panic(err)
+	})
+}
+
+func TestRejectedSuccessBlocksItsGroupForHalfAnHourAtMost(t *testing.T) {
+	t.Parallel()
+	wantGroupUnblockedInHalfAnHour(t, func(ctx context.Context, op *dedupe.Operation) (string, error) {
+		if op.Attempt() > 1 {
+			return "canceled", nil // This success is rejected because it skips the step that the first attempt called.
+		}
+		return dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) { return "", errBankBusy })
+	})
+}
+
+// wantGroupUnblockedInHalfAnHour runs handleFirst under AtMostOnce for the first message of a group. It checks that the
+// message is dead-lettered with an unknown outcome, and that the next message in the group runs.
+func wantGroupUnblockedInHalfAnHour(
+	t *testing.T, handleFirst func(context.Context, *dedupe.Operation) (string, error),
+) {
+	t.Helper()
 	withReceiveLimit(t, 100, func(_ *testing.T, h *harness) {
 		h.Config.Recovery = dedupe.AtMostOnce()
 		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
 			if op.Key().ID == "follower" {
 				return "done", nil
 			}
-			_, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
-				return "", dedupe.Unknown(errPlain)
-			})
-			panic(err)
-		}
-		h.Queue.Send(workertest.MessagesInGroup("g", "k", "follower")...)
-		defer h.StartWorker().Stop()
-		elapse(30 * time.Minute)
-		h.wantListedDeadLetter(deadletter.OutcomeUnknown)
-		h.WantRuns("follower", 1)
-	})
-}
-
-func TestRejectedSuccessBlocksItsGroupForHalfAnHourAtMost(t *testing.T) {
-	t.Parallel()
-	withReceiveLimit(t, 100, func(_ *testing.T, h *harness) {
-		h.Config.Recovery = dedupe.AtMostOnce()
-		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
-			if op.Key().ID == "follower" || op.Attempt() > 1 {
-				return "canceled", nil
-			}
-			return dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) { return "", errBankBusy })
+			return handleFirst(ctx, op)
 		}
 		h.Queue.Send(workertest.MessagesInGroup("g", "k", "follower")...)
 		defer h.StartWorker().Stop()
