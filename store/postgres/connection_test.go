@@ -7,9 +7,11 @@ import (
 	"database/sql"
 	"errors"
 	"io"
+	"sync/atomic"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
@@ -106,6 +108,35 @@ func TestSendTxRejectsTransactionOnDifferentDatabase(t *testing.T) {
 		}
 		return io.EOF
 	}), io.EOF)
+}
+
+func TestRefusedConnectionUsesAnAttemptUnlessHandlerIsTransactional(t *testing.T) {
+	t.Parallel()
+	for transactional, wantAttempts := range map[bool]int{true: 0, false: 1} {
+		var full atomic.Bool
+		b := newFixture(t, func(cfg *pgxpool.Config) {
+			cfg.BeforeConnect = func(context.Context, *pgx.ConnConfig) error {
+				if full.Load() {
+					return &pgconn.PgError{Severity: "FATAL", Code: "53300", Message: "too many connections"}
+				}
+				return nil
+			}
+		})
+		client := dedupetest.NewClient(t, b.store, dedupe.AtLeastOnce(), dedupe.Config{Transactional: transactional})
+		_, doErr := dedupe.Do(t.Context(), client, key, []byte(`{}`), dedupe.AtLeastOnce(),
+			func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+				full.Store(true)
+				defer full.Store(false)
+				b.pool.Reset() // The transaction now needs a new connection.
+				return bookWithPgx(b, succeed)(ctx, op)
+			})
+		rec, err := b.store.Load(t.Context(), key)
+		wantErr(t, err, nil)
+		if rec.State != store.StateRetryable || rec.Retry.Attempt != wantAttempts {
+			t.Errorf("Transactional %t: got %v after %d attempts (%v), want retryable after %d",
+				transactional, rec.State, rec.Retry.Attempt, doErr, wantAttempts)
+		}
+	}
 }
 
 func TestWaitingForConnectionTimesOut(t *testing.T) {

@@ -240,3 +240,23 @@ func (h *harness) plainJob() consumer.Config {
 	}
 	return consumer.Config{Handler: consumer.Job(send), Recovery: dedupe.AtLeastOnce()}
 }
+
+// Honoring a long RetryAfter until the end of the retention period would let the messages behind it expire.
+func TestRetryAfterLeavesTimeForTheRestOfTheGroup(t *testing.T) {
+	t.Parallel()
+	s := harnessConfig{fifo: true, visibility: 60, retention: secondsPerDay}
+	inCase(t, "400 jobs behind one that keeps asking for 90 minutes", s, func(w *harness) {
+		w.providerErr = func(j job) error {
+			if j.N > 0 {
+				return nil
+			}
+			return dedupe.RetryAfter(dedupe.RetryWithNewKey(workertest.ErrUnclassified), 90*time.Minute)
+		}
+		for i := range 401 {
+			w.send(job{N: i, Group: "ann", Work: 30 * time.Second})
+		}
+		w.start(1, consumer.Config{})
+		time.Sleep(25 * time.Hour)
+		w.locked(func() { w.atMost("expired messages", float64(401-len(w.runs)-w.deadLetters()), 0) })
+	})
+}
