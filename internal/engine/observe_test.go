@@ -39,7 +39,7 @@ func TestGoexitInObserveDoesNotStopLeaseRenewal(t *testing.T) {
 			t.Errorf("got %v, %v, want completed", s.State, s.Err)
 		}
 	})
-	if text := said.String(); !strings.Contains(text, "the callback ended its goroutine") {
+	if text := said.String(); !strings.Contains(text, `err="ended its goroutine"`) {
 		t.Errorf("logged %q, want a report of the callback's Goexit", text)
 	}
 }

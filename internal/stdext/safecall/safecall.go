@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"runtime"
 )
 
 // ErrGoexit indicates that a function called runtime.Goexit instead of returning.
@@ -38,18 +37,6 @@ func Recover(err *error, who string) {
 	if v := recover(); v != nil {
 		*err = fmt.Errorf("%s %w", who, PanicToError(v))
 	}
-}
-
-// PanicToError converts a recovered value to an error.
-func PanicToError(v any) error { return MarkLoggable(errors.New("panicked with " + PanicText(v))) }
-
-// PanicText describes a recovered value for logging. For a runtime error, such as a nil dereference, it returns the
-// error message. For any other value it returns only the type, because the value may contain payload data.
-func PanicText(v any) string {
-	if err, ok := v.(runtime.Error); ok {
-		return err.Error()
-	}
-	return fmt.Sprintf("a %T", v)
 }
 
 // RunErrInGoroutine is like [RunInGoroutine] for a function that returns an error.
