@@ -220,6 +220,7 @@ const (
 	lastNotCommitted // notCommitted wrapped in dedupe.GiveUp
 	lastDecline      // fail wrapped in dedupe.GiveUp
 	neverStarted     // the worker releases its claim without having run the handler
+	unclearResult    // a step returns an empty id or wraps a nil error
 	markUnknown
 	withdraw       // cancels a claim that tried to create the record but got no response
 	withdrawKnown  // like withdraw, but the claim tried to update the current revision
@@ -246,8 +247,9 @@ func (k eventKind) String() string {
 		"nothing", "claim", "renew", "start_step", "start_step (renamed)", "complete", "fail (Permanent)",
 		"release (plain error)", "release (plain error during shutdown)",
 		"release (NotCommitted)", "release (GiveUp of a plain error)", "release (GiveUp of NotCommitted)",
-		"fail (GiveUp of Permanent)", "release (never started)", "mark_unknown (Unknown)", "release (claim withdrawn)",
-		"release (claim withdrawn)", "release (claim withdrawn)", "",
+		"fail (GiveUp of Permanent)", "release (never started)",
+		"mark_unknown (unclear result)", "mark_unknown (Unknown)",
+		"release (claim withdrawn)", "release (claim withdrawn)", "release (claim withdrawn)", "",
 		"begin_reconcile", "begin_reconcile (voids)", "resolve: completed", "resolve: the step happened",
 		"resolve: retryable", "resolve: failed",
 		"resolve after a void: retryable",
@@ -311,9 +313,10 @@ func (dc *decisionCache) ruleEventsByKind(p workerStepReport) [verbs]rules.Event
 		},
 		notCommitted: release(rules.CauseNotCommitted), neverStarted: release(rules.CauseNeverStarted),
 		lastPlainError: final(rules.CausePlainError), lastNotCommitted: final(rules.CauseNotCommitted),
-		lastDecline: rules.FailPermanently{Owner: mine, StepOutcomes: ends, GivesUp: true},
-		markUnknown: rules.MarkUnknown{Owner: mine, StepOutcomes: ends},
-		withdraw:    withdrawn(""), withdrawKnown: withdrawn(current), withdrawBefore: withdrawn("r0"),
+		lastDecline:   rules.FailPermanently{Owner: mine, StepOutcomes: ends, GivesUp: true},
+		unclearResult: rules.MarkUnknown{Owner: mine, StepOutcomes: ends, UnclearResult: true},
+		markUnknown:   rules.MarkUnknown{Owner: mine, StepOutcomes: ends},
+		withdraw:      withdrawn(""), withdrawKnown: withdrawn(current), withdrawBefore: withdrawn("r0"),
 		beginReconcile: rules.BeginReconcile{
 			Token: mine, Lease: reconcileLease, ReconcileGroup: queue, ReliesOnKey: keyed,
 		},

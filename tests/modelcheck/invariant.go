@@ -63,6 +63,9 @@ const (
 	// NoOperatorFails: an operator's decision never marks a record as failed. That state tells the customer to order
 	// again, but the operator may have paid by hand.
 	NoOperatorFails
+	// UnclearNeedsOperator: once the owner has reported a step's unclear result, the outcome stays unknown and no
+	// lookup runs until an operator decides.
+	UnclearNeedsOperator
 	invariantCount
 )
 
@@ -75,6 +78,7 @@ func (p Invariant) String() string {
 		"one request per key", "no voided key is reused",
 		"one worker at a time", "either a transfer or its compensation", "no renamed step runs again",
 		"nothing is erased", "terminated work does not run again", "operators never mark an operation as failed",
+		"only an operator resolves an unclear result",
 	}
 	var broken []string
 	for i, name := range names {
@@ -116,7 +120,7 @@ func (dc *decisionCache) violations(rec store.Record, o eventWithCaller, d rules
 	add(d.Write && must && (d.Next.Attention.Reasons == 0 || d.Next.Attention.At.IsZero()), NoneStranded)
 	add(d.Write && !dc.fencingTokenIncreases(rec, o, counts), FenceRises)
 	if counts && s != farOff {
-		p |= dc.stepViolations(rec, o, d) | terminalStateViolations(rec, v, d)
+		p |= dc.stepViolations(rec, o, d) | terminalStateViolations(rec, v, d) | unclearResultViolations(rec, o, d)
 	}
 	// Try the same claim with a different fingerprint. The rules must reject it as a reused key.
 	if v == claim && counts && s != farOff {
@@ -179,6 +183,19 @@ func terminalStateViolations(rec store.Record, v eventKind, d rules.Decision) (p
 		p |= NoOperatorFails
 	}
 	return p
+}
+
+// unclearResultViolations checks that a single decision stores the owner's unclear result, and leaves a stored one to
+// an operator.
+func unclearResultViolations(rec store.Record, o eventWithCaller, d rules.Decision) Invariant {
+	reported := o.verb == unclearResult && o.isOwner && isUnresolvedOrRetryable(rec.State)
+	stored := rec.ReasonCode == store.ReasonUnclearResult && !o.verb.isByOperator()
+	awaitsOperator := d.Next.State == store.StateUnknown && d.Next.ReasonCode == store.ReasonUnclearResult &&
+		d.Next.Reconcile.Owner == ""
+	if (reported || stored) && !awaitsOperator {
+		return UnclearNeedsOperator
+	}
+	return 0
 }
 
 func isUnresolvedOrRetryable(s store.State) bool {

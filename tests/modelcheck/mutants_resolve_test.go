@@ -198,3 +198,24 @@ func giveUpMutants() []mutant {
 		},
 	})
 }
+
+func unclearResultMutants() []mutant {
+	return []mutant{{
+		name: "a reconciler looks up an unclear result", breaks: modelcheck.UnclearNeedsOperator,
+		mode: store.RerunUnlessStarted, providerKind: modelcheck.IgnoresKeys,
+		before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
+			if is[rules.BeginReconcile](*ev) && rec.ReasonCode == store.ReasonUnclearResult {
+				rec.ReasonCode = ""
+			}
+		},
+	}, {
+		name: "an unclear result is dropped if the outcome is already unknown", breaks: modelcheck.UnclearNeedsOperator,
+		mode: store.RerunUnlessStarted, providerKind: modelcheck.IgnoresKeys,
+		before: func(_ *ruleSet, rec *record, ev *event, _ *time.Time) {
+			if e, ok := (*ev).(rules.MarkUnknown); ok && rec.State == store.StateUnknown {
+				e.UnclearResult = false
+				*ev = e
+			}
+		},
+	}}
+}

@@ -95,7 +95,7 @@ type (
 func mutants() []mutant {
 	return slices.Concat(claimMutants(), callMutants(), ownerMutants(), resolveMutants(),
 		completedStepMutants(), stepMutants(), lookupMutants(), giveUpMutants(), completedMutants(),
-		terminatedMutants())
+		terminatedMutants(), unclearResultMutants())
 }
 
 // callMutants returns mutants that break the rules that rely on the step record of a Call.

@@ -71,6 +71,10 @@ func (m *model) callProvider(s *worldState, i int) {
 	lost := *s
 	lost.faultsUsed.requests++
 	m.returnFromHandler(&lost, i, plainError, timedOut, "gets a timeout because its request was lost")
+	if !m.isJob() { // A step that drops its error reports the same result whether or not the provider paid.
+		m.returnFromHandler(&done, i, unclearResult, timedOut, "performs its effect but returns no id")
+		m.returnFromHandler(&lost, i, unclearResult, timedOut, "drops the error of a lost request")
+	}
 	if l := &lost.workers[i]; !w.late { // The model tracks one delayed request for each worker.
 		l.late = true
 		l.lateStep = w.step
