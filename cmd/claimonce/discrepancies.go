@@ -187,7 +187,8 @@ func (c *compareCmd) printLegend(w io.Writer, found compare.Comparison) {
 			"The line may only be the reversal of a duplicate booking, " +
 			"so pay again only if the provider confirms that no booking of this step is still in effect.",
 		compare.Missing: "The step is recorded as having taken effect, but is not in the statement. " +
-			"Ask the provider before you pay it again.",
+			"Ask the provider before you pay it again. " +
+			"A step that returned its downstream key because nothing was owed must not be reissued.",
 		compare.NoRecord: "The record was lost or has expired, " +
 			"or the line is a duplicate payment or comes from another system.",
 		compare.Unreadable: "The record is corrupt or from a newer version, and was not compared.",
