@@ -22,6 +22,20 @@ func TestReadStatementRemovesSpreadsheetMarksFromIDs(t *testing.T) {
 	}
 }
 
+func TestReadStatementRemovesSpreadsheetMarksFromStatuses(t *testing.T) {
+	t.Parallel()
+	for _, declined := range []string{"type=CLOSED", "type=`CLOSED"} {
+		lines, err := compare.ReadStatement("bank.csv", strings.NewReader("id,type\n`1,`CLOSED\n"),
+			compare.StatementColumns{
+				ID:       "id",
+				Statuses: map[string]compare.LineStatus{"type=*": compare.LinePaid, declined: compare.LineDeclined},
+			})
+		if err != nil || len(lines) != 1 || lines[0].Status != compare.LineDeclined {
+			t.Errorf("%s: got %+v and %v, want one declined line", declined, lines, err)
+		}
+	}
+}
+
 func TestReadStatementAsksForUTF8IfTheEncodingPreventsAMatch(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

@@ -51,7 +51,7 @@ func newWorkerWith(change func(*consumer.Config)) error {
 	cfg := consumer.Config{
 		Source: memqueue.New(memqueue.Config{}).Source(), Store: memstore.New(), Operation: "pay",
 		Recovery: dedupe.AtMostOnce(),
-		Handler:  consumer.Call(func(context.Context, string, any) (string, error) { return "", nil }),
+		Handler:  consumer.Call(func(context.Context, string, any) (string, error) { return "id", nil }),
 	}
 	change(&cfg)
 	return errorOf(consumer.New(cfg))

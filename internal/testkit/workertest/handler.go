@@ -7,9 +7,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A Handler is the function that a [Harness] calls for each message.
@@ -40,6 +43,21 @@ func SingleStepHandler(h Handler) Handler {
 	return func(ctx context.Context, op *dedupe.Operation, o OrderPayload) (string, error) {
 		return dedupe.Step(ctx, op, "pay", func(ctx context.Context, _ string) (string, error) { return h(ctx, op, o) })
 	}
+}
+
+// CallOrStep returns consumer.Call(f). Under AtLeastOnce, which a Call rejects, it returns a handler that runs f as its
+// only step instead.
+func CallOrStep[T any](
+	recovery dedupe.Recovery, f func(ctx context.Context, downstreamKey string, v T) (string, error),
+) consumer.Handler {
+	if policy := engine.RecoveryPolicyOf(recovery); policy.Mode != store.Rerun || policy.NeedsSteps {
+		return consumer.Call(f)
+	}
+	return consumer.JSON(func(ctx context.Context, op *dedupe.Operation, v T) (string, error) {
+		return dedupe.Step(ctx, op, op.Key().Operation, func(ctx context.Context, key string) (string, error) {
+			return f(ctx, key, v)
+		})
+	})
 }
 
 // ProviderWithOutage is a fake provider with a temporary outage. Calls for keys that begin with "bad" continue to fail
