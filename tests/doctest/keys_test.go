@@ -2,6 +2,8 @@ package doctest_test
 
 import (
 	"context"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -93,5 +95,24 @@ func TestCloudEventDeliversItsPayloadOnce(t *testing.T) {
 		consumertest.Message("", `{"id": "e-2", "time": "2026-06-01T12:01:00Z", `+data+`}`))
 	if want := (Shipment{ID: "17", Address: "1 Elm St"}); len(shipped) != 1 || shipped[0] != want {
 		t.Errorf("got %v, want only %v", shipped, want)
+	}
+}
+
+func TestRejectedJSONRunsOnceAfterItIsCorrectedUnderTheSameKey(t *testing.T) {
+	t.Parallel()
+	corrected := consumertest.Message("order-17", `{"note": "Thanks \ufffd"}`)
+	for _, body := range []string{
+		`{"note": "Thanks \ud83d"}`, "{\"note\": \"\xf0\x9f\"}", `{"cents": 1, "Cents": 900}`, `{"cents": 1e1001}`,
+	} {
+		parcels, w := 0, consumertest.New(t)
+		rejected := consumertest.Message("order-17", body)
+		w.Run(shippingJob(&parcels), rejected, corrected, rejected)
+		got := w.Outcomes[0]
+		if got.Reason != deadletter.MalformedBody || !strings.Contains(fmt.Sprint(got), "keys.md#rejected-json") {
+			t.Errorf("%s: got %+v, want a dead letter that links to the guide", body, got)
+		}
+		if parcels != 1 {
+			t.Errorf("%s: got %d parcels, want 1", body, parcels)
+		}
 	}
 }
