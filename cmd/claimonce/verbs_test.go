@@ -41,8 +41,12 @@ func TestAFailedJobIsListedAsADeadLetterAndNeedsOnlyARedrive(t *testing.T) {
 		s.work(time.Minute)
 		s.wantText("dead-letters "+flags, "job", "1 to redrive", "claimonce redrive "+flags+" --yes")
 		s.exec("dead-letters --yes "+flags, exitUsage)
+		source := "--brokers BROKERS"
+		if flags == onSQS {
+			source = "--queue refunds"
+		}
 		s.wantText("allow-retry job -o refund -t acme --reason fixed",
-			"A dead letter needs only a redrive", "claimonce redrive job -o refund -t acme --queue ")
+			"A dead letter needs only a redrive", "claimonce redrive job -o refund -t acme "+source)
 
 		failure = nil
 		s.exec("redrive --yes "+flags, exitOK)

@@ -186,7 +186,8 @@ func chartBucketDuration(now, oldest time.Time) time.Duration {
 	return maxBarInterval
 }
 
-// outcomeTotalsFor returns a zero total for each kind of outcome that the chart shows.
+// outcomeTotalsFor returns a zero total for each kind of outcome that the chart shows. The descriptions are in the past
+// tense because the totals count events, and an operation may have changed its state since.
 func outcomeTotalsFor(entries []audit.Entry) (totals []outcomeTotal) {
 	add := func(s dedupe.State, description string) {
 		totals = append(totals, outcomeTotal{badge: legendBadge(s), State: string(s), Description: description})
@@ -197,12 +198,12 @@ func outcomeTotalsFor(entries []audit.Entry) (totals []outcomeTotal) {
 		}
 	}
 	add(dedupe.StateCompleted, "ran to completion")
-	add(dedupe.StateDeclined, "completed anyway")
-	add(dedupe.StateRetryable, "may run again")
-	addIfSeen(dedupe.StateExhausted, "need a redrive")
-	add(dedupe.StateUnknown, "may have taken effect")
+	add(dedupe.StateDeclined, "ended after a decline")
+	add(dedupe.StateRetryable, "were left for a retry")
+	addIfSeen(dedupe.StateExhausted, "ran out of attempts")
+	add(dedupe.StateUnknown, "had no clear result")
 	add(dedupe.StateFailed, "had no effect")
-	add(dedupe.StateTerminated, "will not run")
+	add(dedupe.StateTerminated, "were stopped")
 	addIfSeen(dedupe.StatePartial, "ended after some steps")
 	return totals
 }

@@ -47,6 +47,15 @@ func TestOverviewShowsActivityWhenNothingNeedsAttention(t *testing.T) {
 	})
 }
 
+func TestActivityTotalsDescribePastEvents(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		basetest.Must(t, w.Trail.Append(t.Context(), []audit.Entry{{
+			Time: time.Now(), Event: "fail", From: "in_progress", To: "exhausted", Operation: "refund", KeyHash: "a",
+		}}))
+		w.OpenPage("activity").WantHTML("<strong>1</strong> <span>ran out of attempts</span>")
+	})
+}
+
 func TestEachOutcomeHasItsOwnColorInTheLegend(t *testing.T) {
 	withConsole(t, func(t *testing.T, w *testEnv) {
 		for _, state := range []string{"exhausted", "partial"} { // The legend always shows the other states.
