@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/ops/compare"
 )
 
@@ -185,7 +186,8 @@ func (c *compareCmd) printLegend(w io.Writer, found compare.Comparison) {
 		compare.Unexpected: "The step took effect, although its record says otherwise. Don't let it run again.",
 		compare.Returned: "The statement shows the payment as declined or returned. " +
 			"The line may only be the reversal of a duplicate booking, " +
-			"so pay again only if the provider confirms that no booking of this step is still in effect.",
+			"so pay again only if the provider confirms that no booking of this step is still in effect. " +
+			"Someone may also have reissued the payment already, so follow " + triage.NewKeyDocLink + ".",
 		compare.Missing: "The step is recorded as having taken effect, but is not in the statement. " +
 			"Ask the provider before you pay it again. " +
 			"A step that returned its downstream key because nothing was owed must not be reissued.",

@@ -28,9 +28,8 @@
 //
 // # Correct a request
 //
-// Terminate the old key, leaving [Decision].Verified unset. Send the corrected request under a new key only if the
-// termination succeeds; otherwise both requests may be paid. If the operation had failed, also check that the customer
-// has not ordered again.
+// A corrected request needs a new key, and nothing links that key to the old one, so both requests could be paid.
+// Follow docs/console.md#send-a-request-under-a-new-key.
 //
 // # Decide many operations
 //
