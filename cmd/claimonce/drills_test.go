@@ -191,14 +191,14 @@ func resolvePaid(d *drill) {
 	d.inDoubt(errResponseLost)
 	d.previewAndApply("--step pay-back --provider-id")
 	d.runAndExpect("list$", "the rest waits for its message")
-	d.previewAndApply("redrive")
+	d.previewAndApply("redrive -o")
 	d.wantResolved(store.StateCompleted, 1)
 }
 
 func retryUnpaid(d *drill) {
 	d.inDoubt(errRequestLost)
 	d.previewAndApply("refund --reason 'not at the bank'")
-	d.previewAndApply("redrive")
+	d.previewAndApply("redrive -o")
 	d.wantResolved(store.StateCompleted, 1)
 }
 
@@ -220,13 +220,13 @@ func terminateExhausted(d *drill) {
 	d.process(errNotSent)
 	d.runAndExpect("list$", drillKey, "exhausted")
 	d.previewAndApply(plainTerminate)
-	d.runMatching("redrive", exitRejected, "--apply")
+	d.runMatching("redrive -o", exitRejected, "--apply")
 	d.wantResolved(store.StateTerminated, 0)
 }
 
 func redriveAfterFix(d *drill) {
 	d.process(errNotSent)
-	d.previewAndApply("redrive")
+	d.previewAndApply("redrive -o")
 	d.wantResolved(store.StateCompleted, 1)
 }
 
@@ -237,7 +237,7 @@ func (d *drill) decideInBulk(file string, response error) {
 	d.argValues[exampleTime] = listTime()
 	d.argValues[file] = d.linesFile(file, "tenant,key", "acme,"+drillKey)
 	d.previewAndApply(file)
-	d.previewAndApply("redrive")
+	d.previewAndApply("redrive -o")
 	d.wantResolved(store.StateCompleted, 1)
 }
 
@@ -428,7 +428,7 @@ func accountReopened(d *drill) {
 	d.process(dedupe.Permanent(errors.New("the account is closed")))
 	d.wantText("dead-letters -o refund --queue refunds", "operation_failed", "the account is closed")
 	d.previewAndApply("still owed")
-	d.previewAndApply("redrive")
+	d.previewAndApply("redrive order-17")
 	d.wantResolved(store.StateCompleted, 1)
 }
 
