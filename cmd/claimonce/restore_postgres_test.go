@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -63,11 +62,10 @@ func (b *nonIdempotentBank) find(_ context.Context, q reconcile.Query) (string, 
 // A restoreDrill simulates a service that runs its own queue loop, and an operator who restores its database from a
 // backup.
 type restoreDrill struct {
-	*harness
+	restoreOperator
 
 	bank   *nonIdempotentBank
 	worker *dedupe.Client
-	dir    string
 }
 
 // stepFaults maps a step name to a hook that runs before the bank is called. An error from the hook fails the step.
@@ -198,23 +196,9 @@ func aged(rec store.Record, by time.Duration) store.Record {
 	return rec
 }
 
-func (d *restoreDrill) write(name, text string) {
-	if err := os.WriteFile(filepath.Join(d.dir, name), []byte(text), 0o600); err != nil {
-		d.t.Fatal(err)
-	}
-}
-
-func (d *restoreDrill) read(path string) string {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		d.t.Fatal(err)
-	}
-	return string(text)
-}
-
 // guideCommands returns the shell commands between two headings of the restore guide, skipping the DynamoDB sections.
 func (d *restoreDrill) guideCommands(from, to string) (lines []string) {
-	_, text, _ := strings.Cut(d.read("../../docs/restore.md"), from)
+	_, text, _ := strings.Cut(d.read(restorePage), from)
 	text, _, _ = strings.Cut(text, to)
 	var forAWS, inBlock bool
 	for line := range strings.Lines(strings.ReplaceAll(text, "\\\n", "")) {
@@ -228,28 +212,6 @@ func (d *restoreDrill) guideCommands(from, to string) (lines []string) {
 		}
 	}
 	return lines
-}
-
-// shell runs one command from the guide in the drill's directory.
-func (d *restoreDrill) shell(line string) (code int, stderr string) {
-	if script, ok := strings.CutPrefix(line, "bash "); ok {
-		d.runScript(d.read(filepath.Join(d.dir, script)))
-		return exitOK, ""
-	}
-	args, err := shellArgs(line)
-	if err != nil {
-		d.t.Fatal(err)
-	}
-	for i, arg := range args {
-		if filepath.Ext(arg) != "" {
-			args[i] = filepath.Join(d.dir, arg)
-		}
-	}
-	code, stdout, stderr := d.runArgs(d.t.Context(), args)
-	if _, file, redirected := strings.Cut(line, " > "); redirected {
-		d.write(file, stdout)
-	}
-	return code, stderr
 }
 
 func (d *restoreDrill) followGuide() {
@@ -316,7 +278,7 @@ func newRestoreDrill(t *testing.T) *restoreDrill {
 		t.Fatal(err)
 	}
 	bank := &nonIdempotentBank{statements: map[string]string{}, booked: map[string]int{}, sent: map[string]bool{}}
-	return &restoreDrill{harness: h, bank: bank, worker: worker, dir: t.TempDir()}
+	return &restoreDrill{restoreOperator: restoreOperator{harness: h, dir: t.TempDir()}, bank: bank, worker: worker}
 }
 
 func TestPostgresRestoreGuidePreventsDoublePayments(t *testing.T) {
