@@ -112,6 +112,8 @@ func wrapError(what string, err error) error {
 // Database returns a store with its own connection pool, without waiting for a connection. To use an existing pool,
 // call [New]. The URL may set the pool size, as in postgres://app@db:5432/shop?pool_max_conns=20.
 //
+// Database reads the password only once. If yours rotates, see docs/postgres.md#rotate-the-database-password.
+//
 // A consumer calls [Store.Check] at startup. If you use the store without a consumer, call Check yourself to catch a
 // misconfiguration before the first request. PostgreSQL has no TTL, so run [Store.RunSweeper] in at least one process.
 func Database(url string) *Store {

@@ -47,6 +47,34 @@ func _(ctx context.Context) {
 	go store.RunSweeper(ctx, slog.Default())
 }
 
+func openStore(ctx context.Context, password func(context.Context) (string, error)) (*postgres.Store, error) {
+	cfg, err := pgxpool.ParseConfig(os.Getenv("CLAIMONCE_POSTGRES"))
+	if err != nil {
+		return nil, err
+	}
+	cfg.BeforeConnect = func(ctx context.Context, conn *pgx.ConnConfig) (err error) {
+		conn.Password, err = password(ctx) // for example, from your secrets manager
+		return err
+	}
+	pool, err := pgxpool.NewWithConfig(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	return postgres.New(pool), nil
+}
+
+func TestStoreFetchesThePasswordAgainForANewConnection(t *testing.T) {
+	t.Setenv("CLAIMONCE_POSTGRES", "postgres://app@127.0.0.1/shop")
+	var latest error // The fetch fails, so the pool never dials.
+	records, err := openStore(t.Context(), func(context.Context) (string, error) { return "", latest })
+	basetest.Must(t, err)
+	for _, latest = range []error{errors.New("first fetch"), errors.New("second fetch")} {
+		if _, err := records.Load(t.Context(), store.Key{Operation: "book", ID: "w-1"}); !errors.Is(err, latest) {
+			t.Errorf("got %v, want %v", err, latest)
+		}
+	}
+}
+
 func bookWorker(store store.Store) consumer.Config {
 	cfg := consumer.Config{
 		Operation: "book",
