@@ -33,7 +33,10 @@ func (s *Source) wrapError(what string, err error) error {
 			kerr.FencedInstanceID, "another worker has the same kgo.InstanceID: give each worker a unique id; " +
 				"this is expected if that worker replaced this one, for example during a deploy",
 		},
-		errorAdvice{kerr.GroupIDNotFound, "the group has an incompatible type: use another group"},
+		errorAdvice{
+			kerr.GroupIDNotFound, "the group has an incompatible type: stop its consumers and copy its offsets to " +
+				"a new group before you use that one, because a group without offsets repeats old work",
+		},
 	)
 }
 

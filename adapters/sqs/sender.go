@@ -286,7 +286,7 @@ func sendErrorAdvice(err error) string {
 			return adviceTooLarge
 		}
 		return "the queue rejects the message, so retrying will not help: fix the handler that creates it; " +
-			"stored messages must be sent by hand"
+			"stored messages must be sent by hand: see docs/outbox.md#send-a-message-by-hand"
 	}
 	if isKMSKeyError(err) { // Unlike receiving, sending also requires kms:GenerateDataKey.
 		return "the queue's encryption key cannot be used: allow kms:GenerateDataKey and kms:Decrypt"

@@ -61,7 +61,7 @@ func (e *CanceledError) advice() string {
 	case e.Code == reasonValidation:
 		return e.Message + "; fix the write"
 	case e.Code == reasonCollection && e.Index < 0:
-		return "the record's item collection is full (a local index limits its size); use another table"
+		return "the record's item collection is full (a local index limits its size); " + adviceAnotherTable
 	case e.Code == reasonCollection:
 		return "the item collection is full"
 	case e.Code == reasonConflict:

@@ -258,7 +258,8 @@ func withAdvice(err error) error {
 	case "NoSuchKey":
 		return fmt.Errorf("%w: %w", results.ErrNoBlob, err)
 	case "NoSuchBucket":
-		return fmt.Errorf("%w: the bucket does not exist: check its name and region, or create it: %w",
+		return fmt.Errorf("%w: the bucket does not exist: check its name and region, because a new bucket would "+
+			"lack any stored results; for a new installation, create it: %w",
 			store.ErrMisconfigured, err)
 	case "PermanentRedirect", "AuthorizationHeaderMalformed":
 		return fmt.Errorf("%w: the bucket is in a different region: set AWS_REGION to the bucket's region: %w",

@@ -130,7 +130,8 @@ func WithAdvice(ctx context.Context, err error) error {
 	case "42703": // undefined_column
 		advice = `the table is missing a column: run "claimonce table check --postgres URL" to see how to add it`
 	case "3F000": // invalid_schema_name
-		advice = "create the schema named in the search_path"
+		advice = "if claimonce has run before, correct the search_path or the database: with a new schema, " +
+			"finished operations would run again; for a new installation, create the schema named in the search_path"
 	case "42501": // insufficient_privilege
 		advice = "grant the privileges listed in docs/postgres.md"
 	case "28000", "28P01", "3D000": // invalid authorization, password or database
