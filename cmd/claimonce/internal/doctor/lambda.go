@@ -101,7 +101,7 @@ func (c *checker) checkEventSourceMapping(m types.EventSourceMappingConfiguratio
 		"enable the mapping")
 	c.addErrorFindingIf(m.FilterCriteria != nil && len(m.FilterCriteria.Filters) > 0,
 		"the mapping has a filter: Lambda deletes non-matching messages without dead-lettering them",
-		"remove FilterCriteria, and skip messages in your code")
+		"skip those messages in your code first, and then remove FilterCriteria")
 	c.addWarningFindingIf(!slices.Contains(m.FunctionResponseTypes, types.FunctionResponseTypeReportBatchItemFailures),
 		"the mapping lacks ReportBatchItemFailures: no message is lost, but each retry makes Lambda poll less",
 		"add ReportBatchItemFailures to its FunctionResponseTypes")
