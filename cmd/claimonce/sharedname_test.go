@@ -57,7 +57,9 @@ func TestASharedNameIsFixedByRenamingANewWorker(t *testing.T) {
 			b.configure(c)
 			c.Operation = "pay-refund"
 		}
-		b.redriveAll(0) // The dead letter still carries the old operation name.
+		// The dead letter still carries the old operation name.
+		b.exec("redrive --queue refunds --invalid --only operation_name_shared --yes", 0)
+		b.drain()
 		b.post("refund", "order-1", 1200)
 		b.wantPaid(1200)
 		basetest.WantEqual(t, "dead letters", b.dlqDepth(), 0)
