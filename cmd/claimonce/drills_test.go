@@ -191,14 +191,14 @@ func resolvePaid(d *drill) {
 	d.inDoubt(errResponseLost)
 	d.previewAndApply("--step pay-back --provider-id")
 	d.runAndExpect("list$", "the rest waits for its message")
-	d.previewAndApply("redrive -o")
+	d.previewAndApply("redrive order-17")
 	d.wantResolved(store.StateCompleted, 1)
 }
 
 func retryUnpaid(d *drill) {
 	d.inDoubt(errRequestLost)
 	d.previewAndApply("refund --reason 'not at the bank'")
-	d.previewAndApply("redrive -o")
+	d.previewAndApply("redrive order-17")
 	d.wantResolved(store.StateCompleted, 1)
 }
 
@@ -220,13 +220,13 @@ func terminateExhausted(d *drill) {
 	d.process(errNotSent)
 	d.runAndExpect("list$", drillKey, "exhausted")
 	d.previewAndApply(plainTerminate)
-	d.runMatching("redrive -o", exitRejected, "--apply")
+	d.runMatching("redrive order-17", exitRejected, "--apply")
 	d.wantResolved(store.StateTerminated, 0)
 }
 
 func redriveAfterFix(d *drill) {
 	d.process(errNotSent)
-	d.previewAndApply("redrive -o")
+	d.previewAndApply("redrive order-17")
 	d.wantResolved(store.StateCompleted, 1)
 }
 
@@ -237,7 +237,7 @@ func (d *drill) decideInBulk(file string, response error) {
 	d.argValues[exampleTime] = listTime()
 	d.argValues[file] = d.linesFile(file, "tenant,key", "acme,"+drillKey)
 	d.previewAndApply(file)
-	d.previewAndApply("redrive -o")
+	d.previewAndApply("redrive order-17")
 	d.wantResolved(store.StateCompleted, 1)
 }
 

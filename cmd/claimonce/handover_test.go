@@ -48,6 +48,7 @@ func withHandoverDrill(t *testing.T, f func(d *handoverDrill)) {
 		_, err := dynamo.Setup(t.Context(), dynamodb.NewFromConfig(h.aws()), "ledger")
 		basetest.Must(t, err)
 		d := &handoverDrill{drill: newDrill(h, book, map[string]bool{}), statement: map[handoverPayment]bool{}}
+		d.argValues["OLD_TABLE"], d.argValues["NEW_TABLE"] = "claimonce", "claimonce"
 		d.deployVersion("refund", "north", nil)
 		f(d)
 	})
