@@ -166,7 +166,10 @@ func ExampleStatusError() {
 	charge := func(ctx context.Context, op *dedupe.Operation) (string, error) {
 		return dedupe.Step(ctx, op, "charge", func(ctx context.Context, downstreamKey string) (string, error) {
 			status, err := sdkCharge(ctx, downstreamKey)
-			return "", provider.StatusError(ctx, status, nil, err)
+			if err := provider.StatusError(ctx, status, nil, err); err != nil {
+				return "", err
+			}
+			return downstreamKey, nil // The charge succeeded, and this provider has no ids of its own.
 		})
 	}
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})
@@ -203,7 +206,10 @@ func ExampleInconclusive() {
 		if err == nil {
 			defer func() { _ = resp.Body.Close() }()
 		}
-		return "", classifier.Error(ctx, resp, err)
+		if err := classifier.Error(ctx, resp, err); err != nil {
+			return "", err
+		}
+		return downstreamKey, nil // The capture succeeded, and this provider has no ids of its own.
 	}
 
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{})

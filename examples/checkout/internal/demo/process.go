@@ -170,7 +170,7 @@ func runChild(ctx context.Context, settings string) error {
 func runWorker(ctx context.Context, cfg consumer.Config, logger *slog.Logger, guess bool) error {
 	cfg.Logger = logger
 	if guess {
-		cfg.Recovery = dedupe.AtLeastOnce()
+		cfg.Recovery = dedupe.SameKey(dedupe.Forever) // This is wrong, because the provider ignores idempotency keys.
 	}
 	c, err := consumer.New(testsetup.ShortenTimeouts(cfg))
 	if err != nil {
