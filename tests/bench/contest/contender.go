@@ -32,8 +32,8 @@ const (
 func Transports() []string { return []string{SQS, Kafka, KafkaDynamoDB} }
 
 const (
-	lost   = "loses a message after a handler error or a crash"
-	leased = "loses a message that is redelivered within its lease, after an error or a crash"
+	lost   = "with our table of keys, drops the redelivery after a handler error or a crash"
+	leased = "our table has no lease renewal and no unknown outcomes"
 )
 
 // BuiltinContenders returns the contenders that need only this module and its dependencies. The first one listed for
@@ -84,7 +84,8 @@ func ThirdPartyContenders() []Contender {
 		{"Benthos, hand-written completion", SQS, "peers/benthos", task.HandWrittenCompletion, leased, false},
 		{
 			"Watermill, Deduplicator", Kafka, "peers/watermillkafka", "",
-			lost + "; forgets its keys on restart; one record of a partition at a time", false,
+			"drops the redelivery after a handler error; forgets its keys on restart; " +
+				"one record of a partition at a time", false,
 		},
 		{
 			"Confluent parallel-consumer, by key", Kafka, "peers/parallelconsumer", "",

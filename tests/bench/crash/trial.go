@@ -190,8 +190,7 @@ func (r *trialRun) pollUntil(ctx context.Context, every time.Duration, done func
 
 // A TrialResult holds the counts of one trial.
 type TrialResult struct {
-	Contender   string
-	Provider    ProviderKind
-	SearchFirst bool // whether the handler used a hand-written check for an earlier payment
-	Counts      OutcomeCounts
+	Contender string
+	Provider  ProviderKind
+	Counts    OutcomeCounts
 }

@@ -69,9 +69,6 @@ func (c CrashComparison) summaryCell(contender string, p crash.ProviderKind) str
 	if len(parts) == 0 {
 		parts = append(parts, "all paid once")
 	}
-	if c[i].SearchFirst {
-		parts = append(parts, "with a hand-written search")
-	}
 	return strings.Join(parts, ", ")
 }
 

@@ -23,8 +23,7 @@ type CostComparison struct {
 	Figures                            []contest.ContenderStats
 }
 
-// UpdatePage updates the transport's plot and its block of benchmarks.md, both in folder. For SQS, it also updates the
-// table of ratios.
+// UpdatePage updates the transport's plot and its block of benchmarks.md, both in folder.
 func (c CostComparison) UpdatePage(folder, transport string) error {
 	figures := c.statsFor(transport)
 	name := strings.ReplaceAll(strings.ToLower(transport), " ", "-")
@@ -35,11 +34,7 @@ func (c CostComparison) UpdatePage(folder, transport string) error {
 	if err := costTable(&b, figures); err != nil {
 		return err
 	}
-	blocks := map[string]string{name: b.String()}
-	if transport == contest.SQS {
-		blocks["ratios"] = formatRatios(figures)
-	}
-	if err := replaceMarkdownBlocks(folder, blocks); err != nil {
+	if err := replaceMarkdownBlocks(folder, map[string]string{name: b.String()}); err != nil {
 		return err
 	}
 	return saveFile(filepath.Join(folder, plot), drawCPUBars(title, figures))
@@ -73,7 +68,6 @@ func (c CostComparison) Table(w io.Writer) error {
 		if figures := c.statsFor(transport); len(figures) > 0 {
 			fmt.Fprintf(w, "\n%s\n\n", transport)
 			errs = append(errs, costTable(w, figures))
-			fmt.Fprint(w, "\n", formatRatios(figures))
 		}
 	}
 	return errors.Join(errs...)
@@ -123,28 +117,6 @@ func formatCalls(f contest.ContenderStats) string {
 		}
 	}
 	return strings.Join(parts, " ")
-}
-
-// formatRatios renders a table that compares claimonce on SQS with the other contenders that do the same work.
-func formatRatios(figures []contest.ContenderStats) string {
-	byName := map[string]contest.ContenderStats{}
-	for _, f := range figures {
-		byName[f.Name] = f
-	}
-	own, ok := byName["claimonce"]
-	if !ok {
-		return ""
-	}
-	var b strings.Builder
-	b.WriteString("| claimonce relative to | CPU per message | messages/s |\n|---|--:|--:|\n")
-	for _, name := range []string{
-		"hand-written loop", "Benthos, hand-written completion", "Watermill, hand-written completion",
-	} {
-		if other, ok := byName[name]; ok {
-			fmt.Fprintf(&b, "| %s | %.2f | %.2f |\n", name, own.CPU/other.CPU, own.Throughput/other.Throughput)
-		}
-	}
-	return b.String()
 }
 
 // DescribeMachine returns a summary of the CPU, platform, and Go version for use in table captions.

@@ -30,7 +30,7 @@ pipeline:
         drop_on_err: false
     - refund: {}
 output:
-  drop: {}
+  %s
 cache_resources:
   - label: operations
     %s
@@ -44,6 +44,24 @@ const (
 	memoryCache = "memory: {default_ttl: 60s}"
 )
 
+// Output configurations. Rejecting a failed message helps only if the cache has leases, because the other caches report
+// its redelivery as a duplicate.
+const (
+	ackAll       = "drop: {}"
+	rejectFailed = "reject_errored: {drop: {}}"
+)
+
+// streamConfig returns the configuration for the task's variant.
+func streamConfig(t task.Task) string {
+	switch t.Variant {
+	case task.KeysInMemory:
+		return fmt.Sprintf(config, t.Workers, ackAll, memoryCache)
+	case task.HandWrittenCompletion:
+		return fmt.Sprintf(config, t.Workers, rejectFailed, tableCache)
+	}
+	return fmt.Sprintf(config, t.Workers, ackAll, tableCache)
+}
+
 func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 	cfg := t.AWSConfig()
 	table := &dynamoDedupeCache{
@@ -51,7 +69,11 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 	}
 	env, none := service.NewEnvironment(), service.NewConfigSpec()
 	err := env.RegisterInput("refunds", none, func(*service.ParsedConfig, *service.Resources) (service.Input, error) {
-		return service.AutoRetryNacks(&sqsInput{queue: byhand.OpenQueue(cfg, t.QueueURL)}), nil
+		input := &sqsInput{queue: byhand.OpenQueue(cfg, t.QueueURL)}
+		if table.completes {
+			return input, nil // SQS redelivers a rejected message.
+		}
+		return service.AutoRetryNacks(input), nil
 	})
 	if err != nil {
 		return fmt.Errorf("registering the input: %w", err)
@@ -69,12 +91,8 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 	if err != nil {
 		return fmt.Errorf("registering the handler: %w", err)
 	}
-	keys := tableCache
-	if t.Variant == task.KeysInMemory {
-		keys = memoryCache
-	}
 	builder := env.NewStreamBuilder()
-	if err := builder.SetYAML(fmt.Sprintf(config, t.Workers, keys)); err != nil {
+	if err := builder.SetYAML(streamConfig(t)); err != nil {
 		return fmt.Errorf("parsing the configuration: %w", err)
 	}
 	stream, err := builder.Build()

@@ -71,8 +71,11 @@ func (c *dynamoDedupeCache) Add(ctx context.Context, key string, value []byte, _
 	if err != nil {
 		return err
 	}
-	if claim.Owner == "" {
+	if claim.Done {
 		return service.ErrKeyAlreadyExists
+	}
+	if claim.Owner == "" {
+		return byhand.ErrInProgress
 	}
 	c.owners.Store(key, claim.Owner)
 	return nil
@@ -107,6 +110,9 @@ type handlerProcessor struct {
 }
 
 func (h *handlerProcessor) Process(ctx context.Context, m *service.Message) (service.MessageBatch, error) {
+	if h.table.completes && m.GetError() != nil { // The key was not claimed, so let the output reject the message.
+		return service.MessageBatch{m}, nil
+	}
 	body, err := m.AsBytes()
 	if err != nil {
 		return nil, fmt.Errorf("reading the message body: %w", err)

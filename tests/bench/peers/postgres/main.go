@@ -27,7 +27,7 @@ func main() {
 	defer stop()
 	err := pgbill.Main(ctx, os.Args[1:], pgbill.Contender{
 		Name: "River, unique jobs", Table: "river_job", SetUp: migrateRiverSchema, Run: run,
-		Lacks: "forgets a key after 24 hours by default; a call to a provider can repeat",
+		Lacks: "forgets a key after 24 hours by default",
 	})
 	if err != nil && !errors.Is(err, flag.ErrHelp) {
 		fmt.Fprintln(os.Stderr, "postgres:", err)
