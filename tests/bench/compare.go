@@ -25,8 +25,8 @@ type compareCommand struct {
 }
 
 // runCompareCommand benchmarks the contenders, which are consumers written with claimonce, by hand, or with other
-// libraries. It measures three things in sequence: payments duplicated or lost in crashes, CPU and calls per message,
-// and load on PostgreSQL. Each part updates only its own section of benchmarks.md.
+// libraries. It measures four things in sequence: payments duplicated or lost in crashes, the same with a slow
+// provider, CPU and calls per message, and load on PostgreSQL. Each part updates only its own section of benchmarks.md.
 func runCompareCommand(ctx context.Context, args []string) error {
 	var c compareCommand
 	if err := c.parseFlags(args); err != nil {
@@ -34,12 +34,16 @@ func runCompareCommand(ctx context.Context, args []string) error {
 	}
 	contenders := c.contenders()
 	withCrashes, withPostgres := c.isPartSelected("crashes"), c.isPartSelected("PostgreSQL")
-	if len(contenders) == 0 && !withCrashes && !withPostgres {
+	withSlow := c.isPartSelected("slow")
+	if len(contenders) == 0 && !withCrashes && !withSlow && !withPostgres {
 		return fmt.Errorf("no contender or part matches %q", c.only)
 	}
 	var errs []error
 	if withCrashes {
 		errs = append(errs, runComparisonProgram(ctx, "./peers/crashes", "-out", c.out))
+	}
+	if withSlow {
+		errs = append(errs, runComparisonProgram(ctx, "./peers/crashes", "-slow", "-out", c.out))
 	}
 	if len(contenders) > 0 {
 		errs = append(errs, c.measureCosts(ctx, contenders))
@@ -60,7 +64,7 @@ func (c *compareCommand) parseFlags(args []string) error {
 	flags.DurationVar(&c.latency, "latency", 0, "delay added to each DynamoDB and SQS call")
 	flags.DurationVar(&c.receives, "receives", 0, "delay added to each ReceiveMessage; default: the same as -latency")
 	flags.StringVar(&c.only, "only", "",
-		`comma-separated parts (crashes, sqs, kafka, dynamodb, postgres) or contenders ("sqs claimonce") to run`)
+		`comma-separated parts (crashes, slow, sqs, kafka, dynamodb, postgres) or contenders ("sqs claimonce") to run`)
 	flags.StringVar(&c.brokers, "brokers", os.Getenv("CLAIMONCE_KAFKA_BROKERS"),
 		"comma-separated Apache Kafka brokers (host:port); default: a fake broker in the server process")
 	flags.StringVar(&c.out, "out", "", "update benchmarks.md in this directory; default: only print the tables")

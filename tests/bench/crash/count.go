@@ -16,7 +16,7 @@ const (
 	PaidOnce       RefundOutcome = iota // paid exactly once, and the message is gone
 	PaidTwice                           // paid more than once, regardless of what happened to the message
 	Lost                                // never paid, and the message is gone
-	NeedsAttention                      // paid at most once; still queued, with the outcome reported as unknown
+	NeedsAttention                      // paid at most once; the contender left the decision to an operator
 	DeadLetter                          // paid at most once; the contender gave up and dead-lettered the message
 )
 
@@ -37,6 +37,9 @@ type TrialEndState struct {
 	NeedsAttention []string // the subset of Queued that is awaiting an operator's decision
 	DeadLetters    []string
 }
+
+// isFinal reports whether the queue holds only messages that need an operator.
+func (s TrialEndState) isFinal() bool { return len(s.NeedsAttention) == len(s.Queued) }
 
 // OutcomeCounts counts refunds by their outcome and their fault.
 type OutcomeCounts map[RefundOutcome]map[Fault]int

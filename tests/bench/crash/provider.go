@@ -90,21 +90,27 @@ func (b *bank) serveKillPoint(r *http.Request) {
 
 // pay makes the payment but buffers the response, so that the worker can be killed before receiving it.
 func (b *bank) pay(w http.ResponseWriter, r *http.Request) {
-	var payment fakebank.Payment
-	body, err := io.ReadAll(r.Body)
-	if err == nil {
-		err = json.Unmarshal(body, &payment)
-	}
+	payment, err := readPayment(r)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	r.Body = io.NopCloser(bytes.NewReader(body))
 	response := httptest.NewRecorder()
 	b.payments.ServeHTTP(response, r)
 	b.blockAtKillPoint(r, Refund{payment.Reference, KilledBeforeResponse})
 	w.WriteHeader(response.Code)
 	_, _ = response.Body.WriteTo(w) // This fails only if the worker is gone.
+}
+
+// readPayment decodes a payment request and leaves its body ready to be read again.
+func readPayment(r *http.Request) (payment fakebank.Payment, err error) {
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		return payment, err
+	}
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	err = json.Unmarshal(body, &payment)
+	return payment, err
 }
 
 // blockAtKillPoint blocks until the worker dies and then aborts the request, if the script calls for a kill at this

@@ -143,7 +143,7 @@ func (r *trialRun) awaitAcks(ctx context.Context) error {
 func (r *trialRun) awaitFinalState(ctx context.Context) (e TrialEndState, err error) {
 	err = r.pollUntil(ctx, backlogPoll, func() (bool, error) {
 		e, err = r.finalState(ctx)
-		return len(e.NeedsAttention) == len(e.Queued), err
+		return e.isFinal(), err
 	})
 	if err != nil {
 		return e, fmt.Errorf("waiting for messages %v to be processed: %w", e.Queued, err)
@@ -154,14 +154,20 @@ func (r *trialRun) awaitFinalState(ctx context.Context) (e TrialEndState, err er
 	return r.finalState(ctx)
 }
 
-func (r *trialRun) finalState(ctx context.Context) (e TrialEndState, err error) {
+func (r *trialRun) finalState(ctx context.Context) (TrialEndState, error) {
+	e, err := readQueue(ctx, r.Queue)
 	e.Statement = r.bank.statement()
-	e.Queued, e.DeadLetters, err = r.Queue.Backlog(ctx)
+	return e, err
+}
+
+// readQueue returns the state of a trial without the provider's statement.
+func readQueue(ctx context.Context, q Queue) (e TrialEndState, err error) {
+	e.Queued, e.DeadLetters, err = q.Backlog(ctx)
 	if err != nil {
 		return e, err
 	}
 	for _, charge := range e.Queued {
-		needsAttention, err := r.Queue.NeedsAttention(ctx, charge)
+		needsAttention, err := q.NeedsAttention(ctx, charge)
 		if err != nil || !needsAttention {
 			return e, err // A single pending message is enough to show that the trial is still running.
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -23,6 +24,11 @@ type queueOpener func(ctx context.Context, postgres string) (crash.Queue, error)
 
 func openSQS(ctx context.Context, _ string) (crash.Queue, error) { return crash.OpenSQS(ctx, 0) }
 
+// sqsOpener returns a queueOpener for an SQS queue with the given visibility timeout, or the default if it is 0.
+func sqsOpener(visibility time.Duration) queueOpener {
+	return func(ctx context.Context, _ string) (crash.Queue, error) { return crash.OpenSQS(ctx, visibility) }
+}
+
 // sqsWithDatabase pairs a queue with a database, for workers that read from SQS and write to PostgreSQL.
 type sqsWithDatabase struct {
 	crash.Queue
@@ -30,16 +36,19 @@ type sqsWithDatabase struct {
 	database string
 }
 
-func openSQSWithDatabase(ctx context.Context, postgres string) (crash.Queue, error) {
-	database, err := newDatabase(ctx, postgres)
-	if err != nil {
-		return nil, err
+// withDatabase returns a queueOpener that also creates a database for the workers.
+func withDatabase(open queueOpener) queueOpener {
+	return func(ctx context.Context, postgres string) (crash.Queue, error) {
+		database, err := newDatabase(ctx, postgres)
+		if err != nil {
+			return nil, err
+		}
+		queue, err := open(ctx, postgres)
+		if err != nil {
+			return nil, err
+		}
+		return sqsWithDatabase{queue, database}, nil
 	}
-	queue, err := openSQS(ctx, postgres)
-	if err != nil {
-		return nil, err
-	}
-	return sqsWithDatabase{queue, database}, nil
 }
 
 func (d sqsWithDatabase) Task() task.Task {

@@ -1,0 +1,124 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/riverqueue/river"
+
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
+	"github.com/claimonce/claimonce/tests/bench/crash"
+	"github.com/claimonce/claimonce/tests/bench/report"
+	"github.com/claimonce/claimonce/tests/bench/task"
+)
+
+// startInterval staggers the slow trials, so that their bursts of work don't distort each other's timing.
+const startInterval = 3 * time.Second
+
+// slowContenders returns the contenders for a slow provider, configured for the given limits.
+func slowContenders(p crash.SlowProvider, limits task.Limits) []contender {
+	// Without a lease, only the queue's visibility timeout can delay a retry after a crash.
+	visibility := limits.RetryDelay()
+	all := []contender{
+		{"plain loop", "contenders/plainloop", "", sqsOpener(visibility)},
+		{"inbox", "contenders/inbox", "", withDatabase(sqsOpener(visibility))},
+		{"loop with leases", "contenders/loop", "", openSQS},
+		{"River", "peers/river", "", riverQueueOpener(river.MaxAttemptsDefault)},
+	}
+	if !limits.Known() {
+		return all // Lookup and SameKey both require a limit.
+	}
+	recovery := task.SameKey
+	if p.Searchable() {
+		recovery = task.Lookup
+	}
+	return append(all, contender{"claimonce", claimonce, recovery, openSQS})
+}
+
+// A slowTrialPlan specifies one slow trial.
+type slowTrialPlan struct {
+	contender
+
+	provider crash.SlowProvider
+	limits   task.Limits
+}
+
+// compareWithSlowProviders runs the contenders whose names contain only against each slow provider, tuned and untuned.
+func (c crashComparison) compareWithSlowProviders(ctx context.Context, only string) (resultTables, error) {
+	var plans []slowTrialPlan
+	var chosen []contender
+	for _, p := range crash.SlowProviders() {
+		for _, limits := range []task.Limits{p.Limits(), {}} {
+			for _, one := range filterByName(slowContenders(p, limits), only) {
+				plans = append(plans, slowTrialPlan{one, p, limits})
+				chosen = append(chosen, one)
+			}
+		}
+	}
+	if err := c.buildContenders(ctx, chosen); err != nil {
+		return nil, err
+	}
+	environment, err := c.describeEnvironment(ctx)
+	if err != nil {
+		return nil, err
+	}
+	results, err := c.runAllSlowTrials(ctx, plans)
+	return report.SlowComparison{Environment: environment, Results: results}, err
+}
+
+func (c crashComparison) runAllSlowTrials(ctx context.Context, plans []slowTrialPlan) ([]crash.SlowTrialResult, error) {
+	began := time.Now()
+	results := make([]crash.SlowTrialResult, len(plans))
+	errs := make([]error, len(plans))
+	var trials sync.WaitGroup
+	for i, p := range plans {
+		trials.Go(func() {
+			name := fmt.Sprintf("%s (tuned: %t), with a provider that %v", p.name, p.limits.Known(), p.provider)
+			scenarios, err := c.runSlowTrial(ctx, p)
+			if err != nil {
+				errs[i] = fmt.Errorf("%s: %w", name, err)
+				fmt.Fprintf(os.Stderr, "failed: %s\n", name)
+				return
+			}
+			results[i] = crash.SlowTrialResult{
+				Contender: p.name, Provider: p.provider, Tuned: p.limits.Known(), Scenarios: scenarios,
+			}
+			fmt.Fprintf(os.Stderr, "done after %v: %s\n", time.Since(began).Round(time.Second), name)
+		})
+		backoff.Sleep(ctx, startInterval)
+	}
+	trials.Wait()
+	return results, errors.Join(errs...)
+}
+
+func (c crashComparison) runSlowTrial(
+	ctx context.Context, p slowTrialPlan,
+) (map[crash.Scenario]crash.ScenarioResult, error) {
+	queue, err := p.open(ctx, c.postgres)
+	if err != nil {
+		return nil, err
+	}
+	defer queue.Close()
+	return crash.SlowTrial{
+		Program: c.programPath(p.contender), Variant: p.variant, Provider: p.provider, Limits: p.limits, Queue: queue,
+		SearchFirst: p.provider.Searchable() && p.program != claimonce,
+	}.Run(ctx)
+}
+
+// describeEnvironment returns the caption that says what the trials ran on.
+func (c crashComparison) describeEnvironment(ctx context.Context) (string, error) {
+	conn, err := pgx.Connect(ctx, c.postgres)
+	if err != nil {
+		return "", fmt.Errorf("reading the PostgreSQL version: %w", err)
+	}
+	defer func() { _ = conn.Close(ctx) }()
+	version, _, _ := strings.Cut(conn.PgConn().ParameterStatus("server_version"), " ")
+	return fmt.Sprintf("%s.\nOne run, on PostgreSQL %s and `awstest`, our own emulator of SQS and DynamoDB.",
+		report.DescribeMachine(), version), nil
+}

@@ -1,0 +1,33 @@
+package task
+
+import "time"
+
+// Limits are what a payment provider documents about itself. A contender that is given limits is tuned: it derives its
+// settings from them. With the zero value, it is untuned.
+type Limits struct {
+	MaxLatency time.Duration // how long a request can take to appear in the provider's search results
+	KeyTTL     time.Duration // how long the provider remembers an idempotency key
+}
+
+// These durations are quoted in docs/benchmarks.md.
+const (
+	CallTimeout    = 30 * time.Second // limits each request to the provider
+	HandlerTimeout = 45 * time.Second // limits each attempt of a tuned contender other than claimonce
+	Day            = 5 * time.Minute  // stands in for 24 hours, because trials run in real time
+)
+
+// Known reports whether the contender was given any limit.
+func (l Limits) Known() bool { return l != Limits{} }
+
+// RetryDelay returns how long after the start of an attempt a search can be trusted, or 0 if that is not known.
+func (l Limits) RetryDelay() time.Duration {
+	if l.MaxLatency == 0 {
+		return 0
+	}
+	return HandlerTimeout + l.MaxLatency
+}
+
+// keyMayExpire reports whether the provider could forget the key of r before an attempt that starts now has ended.
+func (l Limits) keyMayExpire(r Refund) bool {
+	return l.KeyTTL > 0 && time.Since(time.Unix(r.RequestedAt, 0))+HandlerTimeout > l.KeyTTL
+}
