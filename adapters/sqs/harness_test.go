@@ -79,11 +79,12 @@ func (h *harness) policy(dead string, receives int) string {
 
 func (h *harness) makeQueue(name string, attributes map[string]string) string {
 	h.t.Helper()
-	out, err := h.client.CreateQueue(h.t.Context(), &sqs.CreateQueueInput{QueueName: &name, Attributes: attributes})
+	in := &sqs.CreateQueueInput{QueueName: &name, Attributes: attributes}
+	url, err := createUsableQueue(h.t.Context(), h.client, in)
 	if err != nil {
 		h.t.Fatal(err)
 	}
-	return aws.ToString(out.QueueUrl)
+	return url
 }
 
 // open creates a source that is closed when the test ends.

@@ -3,7 +3,6 @@
 package sqs_test
 
 import (
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"net/http"
@@ -21,6 +20,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/adaptertest"
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/accounttest"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
@@ -30,11 +30,11 @@ import (
 // in real time for it to expire.
 const serverVisibility = 3 * time.Second
 
-// newServerHarness creates a new queue and dead-letter queue on the server at CLAIMONCE_SQS_ENDPOINT.
+// newServerHarness creates a new queue and dead-letter queue on the server that serverClient connects to.
 func newServerHarness(t *testing.T) *harness {
 	t.Helper()
 	h := &harness{t: t, client: serverClient(t)}
-	name := "t-" + rand.Text()
+	name := accounttest.UniqueName("t-")
 	h.dead = h.makeQueue(name+"-dead", map[string]string{"MessageRetentionPeriod": "1209600"})
 	h.queue = h.makeQueue(name, map[string]string{
 		"VisibilityTimeout": fmt.Sprint(serverVisibility.Seconds()), "RedrivePolicy": h.policy(h.dead, 1000),
@@ -94,8 +94,12 @@ func TestServerNackFailsOnlyForDeletedMessage(t *testing.T) {
 	}
 }
 
+// serverClient connects to the emulator at CLAIMONCE_SQS_ENDPOINT or, if verifyaws runs the tests, to the AWS account.
 func serverClient(t *testing.T) *sqs.Client {
 	t.Helper()
+	if accounttest.Enabled() {
+		return sqs.NewFromConfig(accounttest.Config(t))
+	}
 	endpoint := os.Getenv("CLAIMONCE_SQS_ENDPOINT")
 	if endpoint == "" {
 		t.Fatal("CLAIMONCE_SQS_ENDPOINT is not set: point it at an SQS server, for example http://127.0.0.1:4566")
@@ -194,6 +198,9 @@ func TestServerContractFIFO(t *testing.T) {
 // blocked by long polls, so an extension may arrive late.
 func contractVisibility(t *testing.T) time.Duration {
 	t.Helper()
+	if accounttest.Enabled() {
+		return 5 * serverVisibility // Some tests make dozens of round trips while they hold a message.
+	}
 	if serverName(t) == "moto" {
 		return 2 * serverVisibility
 	}
@@ -251,6 +258,7 @@ func knownDeviations() map[string][]string {
 // This test reports where the server's deduplication behavior differs from that of SQS.
 // Reported elsewhere: emulators deduplicated differently from AWS. https://github.com/softwaremill/elasticmq/issues/354
 func TestServerHasOnlyKnownDeviationsFromSQS(t *testing.T) {
+	accounttest.EmulatorOnly(t, "it tests the emulator rather than the adapter")
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	server := serverName(t)
@@ -278,6 +286,9 @@ func TestServerHasOnlyKnownDeviationsFromSQS(t *testing.T) {
 // serverName identifies the server by probing URL paths that are unique to each emulator.
 func serverName(t *testing.T) string {
 	t.Helper()
+	if accounttest.Enabled() {
+		return "AWS"
+	}
 	for name, path := range map[string]string{
 		"ministack": "/_ministack/health", "moto": "/moto-api/", "localstack": "/_localstack/info",
 	} {
@@ -333,7 +344,7 @@ func TestServerDeadLetterPreservesAllTenAttributes(t *testing.T) {
 func TestServerAcceptsOutboxMessages(t *testing.T) {
 	t.Parallel()
 	h := newServerHarness(t)
-	fifo := h.makeQueue("t-"+rand.Text()+".fifo", map[string]string{"FifoQueue": "true"})
+	fifo := h.makeQueue(accounttest.UniqueName("t-")+".fifo", map[string]string{"FifoQueue": "true"})
 	for _, queue := range []string{h.queue, fifo} {
 		var all []dedupe.OutboxMessage
 		var want []string

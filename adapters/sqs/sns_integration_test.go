@@ -16,6 +16,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/internal/testkit/accounttest"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -87,6 +88,7 @@ func attributesOf(m *queue.Message) string {
 // A third-party SNS server delivers one message raw to one queue and in a notification envelope to another. Both must
 // decode to the same body and attributes.
 func TestServerRawAndWrappedSNSMessagesDecodeIdentically(t *testing.T) {
+	accounttest.EmulatorOnly(t, "it does not sign its SNS requests")
 	t.Parallel()
 	wrapped, raw := newServerHarness(t), newServerHarness(t)
 	topic := sns(t, "CreateTopic", url.Values{"Name": {queueNameOf(wrapped.queue)}}).Topic
@@ -117,6 +119,7 @@ func TestServerRawAndWrappedSNSMessagesDecodeIdentically(t *testing.T) {
 
 // If Config.Envelope is not set, an SNS notification has no key, and its Hint suggests using sqs.SNS.
 func TestServerSNSMessageGetsHintIfEnvelopeIsNotConfigured(t *testing.T) {
+	accounttest.EmulatorOnly(t, "it does not sign its SNS requests")
 	t.Parallel()
 	h := newServerHarness(t)
 	topic := sns(t, "CreateTopic", url.Values{"Name": {queueNameOf(h.queue)}}).Topic
