@@ -2,6 +2,7 @@
 # shellcheck shell=bash
 
 export AWS_REGION=us-east-1 AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test AWS_EC2_METADATA_DISABLED=true
+export AWS_IGNORE_CONFIGURED_ENDPOINT_URLS=false # If a profile enabled this, calls for an emulator would go to AWS.
 unset AWS_PROFILE AWS_SESSION_TOKEN AWS_ENDPOINT_URL AWS_ENDPOINT_URL_SQS AWS_ENDPOINT_URL_DYNAMODB AWS_ENDPOINT_URL_S3
 
 # with_server NAME COMMAND... installs a server, starts it on a free port, runs COMMAND... URL, and stops the server.
