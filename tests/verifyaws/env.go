@@ -15,7 +15,6 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
-	dtypes "github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/smithy-go"
 
@@ -24,8 +23,8 @@ import (
 
 // awsEnv holds a run's clients and the names of everything it created. It is safe for concurrent use.
 //
-// Every resource name begins with prefix and is recorded before the resource is created. This ensures that cleanup
-// finds every resource, even if a response was lost, and never touches anyone else's.
+// Every resource name begins with prefix, and cleanup never touches any other. This process records each name before it
+// creates the resource, so that cleanup finds it even if the response was lost.
 type awsEnv struct {
 	sqs    *sqs.Client
 	dynamo *dynamodb.Client
@@ -33,6 +32,9 @@ type awsEnv struct {
 	aws    bool   // true for real AWS, false for an emulator
 	table  scratchTable
 	serial atomic.Int64
+	// hasUntracked means that a child process may have created resources, which cleanup can find only by listing them.
+	// It is accessed only while no check is running.
+	hasUntracked bool
 
 	mu     sync.Mutex
 	queues []string
@@ -46,7 +48,7 @@ func newAWSEnv(s *sqs.Client, d *dynamodb.Client, prefix string, onAWS bool) *aw
 	return w
 }
 
-// The resources that this program creates carry this tag, so that a user can find leftovers after a crash.
+// This tag tells the account's owner where a resource came from. Most resources of the library checks don't have it.
 const (
 	tagName  = "created-by"
 	tagValue = "claimonce-verifyaws"
@@ -94,55 +96,6 @@ func eventually(ctx context.Context, limit time.Duration, look func() error) err
 			return err
 		}
 	}
-}
-
-// cleanUp deletes every resource that may have been created. The error lists any that could not be deleted.
-func (e *awsEnv) cleanUp(ctx context.Context) error {
-	queues, tables := e.createdResources()
-	return errors.Join(deleteResources("queue", queues, func(name string) error { return e.deleteQueue(ctx, name) }),
-		deleteResources("table", tables, func(name string) error { return e.deleteTable(ctx, name) }))
-}
-
-// deleteResources removes the named resources. The error lists every resource that could not be removed, but wraps only
-// the first failure, since the cause is usually the same.
-func deleteResources(what string, names []string, remove func(string) error) error {
-	var left []string
-	var first error
-	for _, name := range names {
-		if err := remove(name); err != nil {
-			left = append(left, what+" "+name)
-			if first == nil {
-				first = err
-			}
-		}
-	}
-	if first == nil {
-		return nil
-	}
-	return fmt.Errorf("%s may not have been deleted: %w", strings.Join(left, ", "), first)
-}
-
-func (e *awsEnv) deleteQueue(ctx context.Context, name string) error {
-	found, err := e.sqs.GetQueueUrl(ctx, &sqs.GetQueueUrlInput{QueueName: &name})
-	if err == nil {
-		_, err = e.sqs.DeleteQueue(ctx, &sqs.DeleteQueueInput{QueueUrl: found.QueueUrl})
-	}
-	if errorCode(err) == "QueueDoesNotExist" || errorCode(err) == "NonExistentQueue" {
-		return nil
-	}
-	return err
-}
-
-// deleteTable deletes a table. It retries because a table cannot be deleted while it is still being created.
-// https://docs.aws.amazon.com/amazondynamodb/latest/APIReference/API_DeleteTable.html
-func (e *awsEnv) deleteTable(ctx context.Context, name string) error {
-	return eventually(ctx, cleanupTimeout, func() error {
-		_, err := e.dynamo.DeleteTable(ctx, &dynamodb.DeleteTableInput{TableName: &name})
-		if _, missing := errors.AsType[*dtypes.ResourceNotFoundException](err); missing {
-			return nil
-		}
-		return err
-	})
 }
 
 // errorCode returns the AWS error code of err without any protocol-specific prefix, or "" if err has no code.

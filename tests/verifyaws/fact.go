@@ -110,8 +110,6 @@ func verdictFor(f awsFact, err error, reason string, listed bool) factVerdict {
 const (
 	// checkTimeout is the time limit for one check. The slowest waits for two long polls and a few visibility timeouts.
 	checkTimeout = 100 * time.Second
-	// cleanupTimeout is the time limit for cleanup, which runs even after an interrupt.
-	cleanupTimeout = time.Minute
 	// maxConcurrentChecks limits how many checks run in parallel. The checks spend most of their time waiting, but new
 	// AWS accounts have low rate limits.
 	maxConcurrentChecks = 16
@@ -120,7 +118,7 @@ const (
 // checkAllFacts runs the checks and returns one verdict per fact, in order. SQS checks mostly wait, so they run in
 // parallel. Table checks run sequentially because some emulators roll back a canceled transaction by restoring all
 // tables, which loses concurrent writes.
-func checkAllFacts(ctx context.Context, w *awsEnv, p factsToCheck) []factVerdict {
+func checkAllFacts(ctx context.Context, w *awsEnv, p checklist) []factVerdict {
 	var running sync.WaitGroup
 	running.Go(func() { w.table.create(ctx, w) }) // This must finish before cleanup, or the table could leak.
 	verdicts := make([]factVerdict, len(p.facts))

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -25,6 +26,8 @@ import (
 )
 
 func main() {
+	// The cleanup must still run if the terminal closes, or if Ctrl-C also ends a program that reads the output.
+	signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // Let a second interrupt abort the cleanup.
 	err := run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
@@ -52,25 +55,52 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 		return err
 	}
 	s, d := opts.clients(cfg)
-	printPlan(stdout, opts, cfg.Region)
+	printPlan(stdout, opts, s, d)
 	if !opts.yes && !askToProceed(stdin, stdout) {
 		return errors.New("nothing was created: answer yes or pass -yes to proceed")
 	}
-	return runChecksAndCleanUp(ctx, opts, factsToCheck{allFacts(), list}, s, d, stdout)
+	checks := checklist{facts: allFacts(), expectedFailures: list}
+	if opts.library {
+		dir, err := os.MkdirTemp("", "verifyaws")
+		if err != nil {
+			return err
+		}
+		defer func() { _ = os.RemoveAll(dir) }() // Leftover binaries are harmless.
+		fmt.Fprintln(stdout, "Building the test suites and the example worker.")
+		programs := libraryPrograms{dir: dir, env: childEnvironment(opts.endpoint, cfg.Region)}
+		checks.library, err = programs.build(ctx)
+		if err != nil {
+			return err
+		}
+	}
+	return runChecksAndCleanUp(ctx, opts, checks, s, d, stdout)
 }
 
-func printPlan(stdout io.Writer, o options, region string) {
-	where := "AWS, using your current credentials"
-	switch {
-	case o.endpoint != "":
-		where = o.endpoint
-	case !o.isRealAWS():
-		where = "the endpoint set in the environment"
+// An estimate tells the user what to expect from a run.
+type estimate struct {
+	tables, queues int // upper limits
+	usd            float64
+	duration       string
+}
+
+func (o options) estimate() estimate {
+	if o.library {
+		return estimate{tables: 7, queues: 400, usd: 0.10, duration: "about 10 minutes"}
 	}
-	fmt.Fprintf(stdout, "This creates one DynamoDB table (on demand, with an index and TTL) and about 60 SQS queues, "+
-		"all named %s…, in %s\n"+
-		"on %s. It makes several hundred calls and takes a minute or two.\n"+
-		"On AWS that costs less than 0.01 USD. Everything is deleted at the end", o.prefix, region, where)
+	return estimate{tables: 1, queues: 80, usd: 0.01, duration: "a minute or two"}
+}
+
+// printPlan takes each destination from its client, because the environment may redirect only one of the services.
+func printPlan(stdout io.Writer, o options, s *sqs.Client, d *dynamodb.Client) {
+	where := func(endpoint *string) string {
+		return cmp.Or(aws.ToString(endpoint), "AWS, using your current credentials")
+	}
+	e := o.estimate()
+	fmt.Fprintf(stdout, "This creates the following resources in %s, all named %s…\n", s.Options().Region, o.prefix)
+	fmt.Fprintf(stdout, "  on-demand DynamoDB tables: %d on %s\n", e.tables, where(d.Options().BaseEndpoint))
+	fmt.Fprintf(stdout, "  SQS queues: up to %d on %s\n", e.queues, where(s.Options().BaseEndpoint))
+	fmt.Fprintf(stdout, "We estimate that on AWS the run takes %s and costs less than %.2f USD.\n", e.duration, e.usd)
+	fmt.Fprint(stdout, "Everything that it creates is deleted at the end")
 	if o.keep {
 		fmt.Fprint(stdout, " by default, but -keep disables that for this run")
 	}
@@ -83,54 +113,54 @@ func askToProceed(stdin io.Reader, stdout io.Writer) bool {
 	return strings.EqualFold(strings.TrimSpace(line), "yes")
 }
 
-// factsToCheck lists the facts to check, and which of them are known not to hold on the server.
-type factsToCheck struct {
+// A checklist is everything that a run checks.
+type checklist struct {
 	facts            []awsFact
-	expectedFailures knownFailures
+	expectedFailures knownFailures // facts that are known not to hold on the server
+	library          []libraryCheck
 }
 
 // runChecksAndCleanUp runs the checks and then cleans up, even if they fail or are interrupted.
 func runChecksAndCleanUp(
-	ctx context.Context, o options, p factsToCheck, s *sqs.Client, d *dynamodb.Client, stdout io.Writer,
+	ctx context.Context, o options, p checklist, s *sqs.Client, d *dynamodb.Client, stdout io.Writer,
 ) error {
 	w := newAWSEnv(s, d, o.prefix, o.isRealAWS())
 	if err := w.checkReachable(ctx); err != nil {
 		return err
 	}
-	verdicts := checkAllFacts(ctx, w, p)
-	if ctx.Err() != nil && !o.keep {
-		fmt.Fprintln(stdout, "Interrupted: deleting the created resources. Interrupt again to skip cleanup.")
+	if len(p.library) > 0 {
+		if err := w.checkListable(ctx); err != nil {
+			return err
+		}
 	}
+	fmt.Fprintf(stdout, "The names of this run's queues and tables begin with %s\n", w.prefix)
+	verdicts := checkAllFacts(ctx, w, p)
+	failed := checkLibrary(ctx, w, p.library, stdout)
 	left := w.cleanUpUnlessKept(ctx, o.keep, stdout)
 	printReport(stdout, verdicts)
+	if len(p.library) > 0 && ctx.Err() == nil {
+		fmt.Fprintf(stdout, "%d library checks: %d passed, %d failed\n",
+			len(p.library), len(p.library)-len(failed), len(failed))
+	}
 	switch {
 	case left != nil:
-		return fmt.Errorf("cleanup failed; manually delete the resources tagged %s=%s: %w", tagName, tagValue, left)
+		return fmt.Errorf("cleanup failed; manually delete the queues and tables whose names begin with %s\n%w",
+			w.prefix, left)
 	case ctx.Err() != nil && o.keep:
 		return errors.New("interrupted; the created resources were kept")
 	case ctx.Err() != nil:
 		return errors.New("interrupted; the created resources were deleted")
+	case len(failed) > 0:
+		return fmt.Errorf("%s failed; search the output for FAILED", strings.Join(failed, " and "))
 	case !allVerdictsAcceptable(verdicts):
 		return errors.New("not all facts were confirmed; see tests/verifyaws/README.md for what relies on each")
 	}
 	return nil
 }
 
-// cleanUpUnlessKept deletes the run's resources unless keep is set. It runs for up to cleanupTimeout, even if ctx has
-// been canceled.
-func (e *awsEnv) cleanUpUnlessKept(ctx context.Context, keep bool, stdout io.Writer) error {
-	if keep {
-		fmt.Fprintf(stdout, "Kept all resources with the prefix %s\n", e.prefix)
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
-	defer cancel()
-	return e.cleanUp(ctx)
-}
-
 type options struct {
 	endpoint, region, prefix, known string
-	keep, yes                       bool
+	library, keep, yes              bool
 }
 
 func parseFlags(args []string, stderr io.Writer) (options, error) {
@@ -141,10 +171,11 @@ func parseFlags(args []string, stderr io.Writer) (options, error) {
 		"`URL` of a server to use instead of AWS (default: AWS_ENDPOINT_URL, if set)")
 	fs.StringVar(&o.region, "region", "",
 		"AWS `region` (default: from the environment, or us-east-1 with a custom endpoint)")
-	fs.StringVar(&o.prefix, "prefix", "claimonce-verify-", "name `prefix` for the created table and queues")
+	fs.StringVar(&o.prefix, "prefix", "claimonce-verify-", "name `prefix` for the created tables and queues")
 	fs.StringVar(&o.known, "known", "",
 		"`file` listing the facts known not to hold on this server, with one ID and reason per line")
-	fs.BoolVar(&o.keep, "keep", false, "do not delete the table and the queues at the end")
+	fs.BoolVar(&o.library, "library", false, "also run the SQS and store test suites and the example worker")
+	fs.BoolVar(&o.keep, "keep", false, "do not delete the tables and the queues at the end")
 	fs.BoolVar(&o.yes, "yes", false, "do not ask for confirmation before creating resources")
 	if err := fs.Parse(args); err != nil {
 		return options{}, err
@@ -240,6 +271,20 @@ func (e *awsEnv) checkReachable(ctx context.Context) error {
 	_, err = e.dynamo.DescribeTable(ctx, &dynamodb.DescribeTableInput{TableName: &name})
 	if _, missing := errors.AsType[*dtypes.ResourceNotFoundException](err); err != nil && !missing {
 		return fmt.Errorf("cannot access DynamoDB, so nothing was created: %w", err)
+	}
+	return nil
+}
+
+// checkListable checks that cleanup will be able to find the resources that child processes create.
+func (e *awsEnv) checkListable(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
+	defer cancel()
+	if _, err := e.listQueues(ctx); err != nil {
+		return fmt.Errorf("cannot call sqs:ListQueues, which the cleanup requires, so nothing was created: %w", err)
+	}
+	if _, err := e.listTables(ctx); err != nil {
+		return fmt.Errorf("cannot call dynamodb:ListTables, which the cleanup requires, so nothing was created: %w",
+			err)
 	}
 	return nil
 }

@@ -24,7 +24,7 @@ func bubble(t *testing.T, f func(h *harness)) {
 	synctest.Test(t, func(t *testing.T) { f(newHarness(t)) })
 }
 
-func (h *harness) verify(ctx context.Context, p factsToCheck) (out string, err error) {
+func (h *harness) verify(ctx context.Context, p checklist) (out string, err error) {
 	h.Helper()
 	var buf bytes.Buffer
 	err = runChecksAndCleanUp(ctx, options{prefix: "test-", endpoint: "http://aws.invalid"}, p, h.sqs, h.dynamo, &buf)
@@ -58,12 +58,15 @@ func queueFact(more checkFunc) awsFact {
 
 func TestFullRunPassesAndCleansUp(t *testing.T) {
 	bubble(t, func(h *harness) {
-		out, err := h.verify(h.Context(), factsToCheck{facts: allFacts()})
+		out, err := h.verify(h.Context(), checklist{facts: allFacts()})
 		if err != nil {
 			t.Errorf("verify: %v\n%s", err, out)
 		}
 		if !strings.Contains(out, " 0 do not hold, 0 gave no result,") {
 			t.Errorf("the output lacks a summary with zero failures:\n%s", out)
+		}
+		if got, limit := h.server.CallCount("CreateQueue"), (options{}).estimate().queues; got > limit {
+			t.Errorf("got %d queues, want at most the %d that the prompt states", got, limit)
 		}
 		if n := h.leftovers(); n > 0 {
 			t.Errorf("%d queues and tables were left behind", n)
@@ -73,7 +76,7 @@ func TestFullRunPassesAndCleansUp(t *testing.T) {
 
 func TestCleanupRunsAfterFailedCheck(t *testing.T) {
 	bubble(t, func(h *harness) {
-		out, err := h.verify(h.Context(), factsToCheck{facts: []awsFact{
+		out, err := h.verify(h.Context(), checklist{facts: []awsFact{
 			queueFact(func(context.Context, *awsEnv) error { return factDisprovedf("otherwise") }),
 			queueFact(func(context.Context, *awsEnv) error { panic("a nil response") }),
 		}})
@@ -90,7 +93,7 @@ func TestCleanupRunsAfterFailedCheck(t *testing.T) {
 func TestCleanupRunsAfterInterrupt(t *testing.T) {
 	bubble(t, func(h *harness) {
 		ctx, interrupt := context.WithCancel(h.Context())
-		out, err := h.verify(ctx, factsToCheck{facts: []awsFact{
+		out, err := h.verify(ctx, checklist{facts: []awsFact{
 			queueFact(func(ctx context.Context, _ *awsEnv) error {
 				interrupt()
 				return sleepContext(ctx, time.Hour)
@@ -112,7 +115,7 @@ func TestResourceIsDeletedEvenIfCreateResponseIsLost(t *testing.T) {
 		for _, call := range []string{"CreateQueue", "CreateTable"} {
 			h.server.Inject(awstest.FailAfter(call, http.StatusForbidden, "AccessDenied"))
 		}
-		out, err := h.verify(h.Context(), factsToCheck{
+		out, err := h.verify(h.Context(), checklist{
 			facts: []awsFact{queueFact(func(context.Context, *awsEnv) error { return nil })},
 		})
 		if err == nil || !strings.Contains(out, "NO RESULT") {
@@ -129,10 +132,10 @@ func TestCleanupErrorListsRemainingResources(t *testing.T) {
 		for _, call := range []string{"DeleteQueue", "DeleteTable"} {
 			h.server.Inject(awstest.FailBefore(call, http.StatusForbidden, "AccessDenied"))
 		}
-		_, err := h.verify(h.Context(), factsToCheck{facts: []awsFact{queueFact(func(context.Context, *awsEnv) error {
+		_, err := h.verify(h.Context(), checklist{facts: []awsFact{queueFact(func(context.Context, *awsEnv) error {
 			return nil
 		})}})
-		for _, want := range []string{"queue test-", "table test-", "created-by=claimonce-verifyaws"} {
+		for _, want := range []string{"queue test-", "table test-", "whose names begin with test-"} {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v, want an error with %q", err, want)
 			}
@@ -144,11 +147,13 @@ func TestCleanupErrorListsRemainingResources(t *testing.T) {
 }
 
 func TestNothingIsCreatedIfAccessIsDenied(t *testing.T) {
-	for _, call := range []string{"GetQueueUrl", "DescribeTable"} {
+	for _, call := range []string{"GetQueueUrl", "DescribeTable", "ListQueues", "ListTables"} {
 		t.Run(call, func(t *testing.T) {
 			bubble(t, func(h *harness) {
 				remove := h.server.Inject(awstest.FailBefore(call, http.StatusForbidden, "AccessDenied"))
-				out, err := h.verify(h.Context(), factsToCheck{facts: allFacts()})
+				checks := h.untrackedSuite(func(*awsEnv) error { return nil })
+				checks.facts = allFacts()
+				out, err := h.verify(h.Context(), checks)
 				remove()
 				if err == nil || !strings.Contains(err.Error(), "so nothing was created") || out != "" {
 					h.Errorf("verify: %v\n%s", err, out)
@@ -165,7 +170,7 @@ func TestKeepFlagSkipsCleanup(t *testing.T) {
 	bubble(t, func(h *harness) {
 		var out bytes.Buffer
 		err := runChecksAndCleanUp(h.Context(), options{prefix: "test-", keep: true},
-			factsToCheck{facts: []awsFact{queueFact(func(context.Context, *awsEnv) error {
+			checklist{facts: []awsFact{queueFact(func(context.Context, *awsEnv) error {
 				return nil
 			})}}, h.sqs, h.dynamo, &out)
 		if err != nil || !strings.Contains(out.String(), "Kept all resources with the prefix test-") ||
@@ -178,7 +183,7 @@ func TestKeepFlagSkipsCleanup(t *testing.T) {
 func TestInterruptWithKeepFlagDoesNotReportDeletion(t *testing.T) {
 	bubble(t, func(h *harness) {
 		ctx, interrupt := context.WithCancel(h.Context())
-		facts := factsToCheck{facts: []awsFact{queueFact(func(context.Context, *awsEnv) error {
+		facts := checklist{facts: []awsFact{queueFact(func(context.Context, *awsEnv) error {
 			interrupt()
 			return nil
 		})}}
@@ -207,6 +212,17 @@ func TestInvalidArgumentsAreRejected(t *testing.T) {
 	}
 	if _, err := parseFlags([]string{"-help"}, &bytes.Buffer{}); err == nil {
 		t.Error("parse(-help): want flag.ErrHelp")
+	}
+}
+
+func TestPlanStatesResourcesDestinationsTimeAndCost(t *testing.T) {
+	t.Parallel()
+	var out bytes.Buffer
+	printPlan(&out, options{library: true}, newHarness(t).sqs, dynamodb.New(dynamodb.Options{}))
+	for _, want := range []string{"tables: 7 on AWS", "queues: up to 400 on http://aws.invalid", "minutes", "USD"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("got %q, want it to contain %q", &out, want)
+		}
 	}
 }
 

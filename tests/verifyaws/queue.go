@@ -157,6 +157,12 @@ func (q *scratchQueue) attributes(ctx context.Context) (map[string]string, error
 func (e *awsEnv) newQueueWithDLQ(
 	ctx context.Context, create func(context.Context, ...string) (*scratchQueue, error),
 ) (q, dead *scratchQueue, err error) {
+	return e.newQueueWithReceiveLimit(ctx, create, 1)
+}
+
+func (e *awsEnv) newQueueWithReceiveLimit(
+	ctx context.Context, create func(context.Context, ...string) (*scratchQueue, error), receives int,
+) (q, dead *scratchQueue, err error) {
 	if dead, err = create(ctx, "MessageRetentionPeriod", "1209600"); err != nil {
 		return nil, nil, err
 	}
@@ -164,7 +170,7 @@ func (e *awsEnv) newQueueWithDLQ(
 	if err != nil {
 		return nil, nil, err
 	}
-	policy, err := json.Marshal(map[string]any{"deadLetterTargetArn": attrs["QueueArn"], "maxReceiveCount": 1})
+	policy, err := json.Marshal(map[string]any{"deadLetterTargetArn": attrs["QueueArn"], "maxReceiveCount": receives})
 	if err != nil {
 		return nil, nil, err
 	}

@@ -20,6 +20,7 @@ quick_tests_on_ministack() { # URL
 # aws_packages prints each package with integration tests that no other part runs, so new ones are always covered.
 aws_packages() {
   integration_packages '*_test.go' | grep -vxF -f <(
+    printf '%s\n' ./tests/verifyaws
     postgres_packages
     printf '%s\n' ./adapters/kafka ./tests/{chaos/{kafkachaos,killtest,lambda},compat/languages,deploy,kafkaacl}
   )
