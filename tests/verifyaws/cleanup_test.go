@@ -84,7 +84,7 @@ func TestCleanupDeletesOnlyThisRunsResources(t *testing.T) {
 }
 
 func TestCleanupDeletesHundredsOfResourcesOnSlowConnection(t *testing.T) {
-	basetest.SkipIfShort(t)
+	basetest.SkipUnlessLong(t)
 	bubble(t, func(h *harness) {
 		_, err := h.verify(h.Context(), h.untrackedSuite(func(w *awsEnv) error {
 			for range 400 {
