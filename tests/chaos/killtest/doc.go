@@ -5,5 +5,8 @@
 // kill point, recovery and provider. When an outcome requires an operator, the test queries the provider and resolves
 // the step itself. The worker program is in the subject directory. To run the tests:
 //
-//	bash .ci/run faults/kill
+//	bash .ci/run faults/kill   # on DynamoDB emulators
+//	bash .ci/run faults/pgkill # on PostgreSQL
+//
+// On PostgreSQL, the handlers that write a row use postgres.Tx, and their ledger has no unique constraint.
 package killtest
