@@ -9,27 +9,28 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// An awsCallFault is the fault injected into one call to SQS or DynamoDB.
-type awsCallFault int
+// A callFault is the fault injected into one call to SQS or the store.
+type callFault int
 
 const (
-	noFault    awsCallFault = iota
-	dropped                 // the call is applied, but the connection closes without a response
-	cut                     // the call is applied, but the connection closes mid-response
-	unsent                  // the connection closes before the call reaches the service
-	late                    // the call is applied after the caller has timed out
-	slow                    // the call is applied after a short delay
-	throttled               // the call is rejected with the service's throttling error
-	callFaults              // number of awsCallFault values
+	noFault    callFault = iota
+	dropped              // the call is applied, but the connection closes without a response
+	cut                  // the call is applied, but the connection closes mid-response
+	unsent               // the connection closes before the call reaches the service
+	late                 // the call is applied after the caller has given up
+	slow                 // the call is applied after a short delay
+	throttled            // the call is rejected with the service's throttling error
+	callFaults           // number of callFault values
 )
 
-func (f awsCallFault) String() string {
+func (f callFault) String() string {
 	return [callFaults]string{
 		"", "responses dropped", "responses cut in the middle", "connections cut before the call",
 		"calls applied after the caller gave up", "calls delayed", "calls throttled",
@@ -37,48 +38,57 @@ func (f awsCallFault) String() string {
 }
 
 // ratePerThousand returns the fault's frequency per thousand calls.
-func (f awsCallFault) ratePerThousand() int { return [callFaults]int{0, 10, 4, 4, 2, 20, 10}[f] }
+func (f callFault) ratePerThousand() int { return [callFaults]int{0, 10, 4, 4, 2, 20, 10}[f] }
 
-// lateCallDelay is the delay of a late call. It exceeds a worker's call timeout.
+// lateCallDelay is the delay of a late call. It exceeds a worker's timeout for DynamoDB calls.
 const lateCallDelay = callTimeout + time.Second
 
 // slowCallDelay is the delay of a slow call. The worker still gets its response.
 const slowCallDelay = 300 * time.Millisecond
 
-// An awsProxy is an HTTP proxy that injects faults into calls to SQS or DynamoDB.
-type awsProxy struct {
-	target         string // URL
-	throttleCode   string // the service's error code for throttling
-	client         *http.Client
-	faultsDisabled atomic.Bool // set to stop injecting faults
+// A faultPicker chooses the fault for each call to one service, and counts its choices.
+type faultPicker struct {
+	disabled atomic.Bool // set to stop injecting faults
 
 	mu     sync.Mutex
 	rng    *rand.Rand
 	counts [callFaults]int
 }
 
-func newAWSProxy(target, throttleCode string, rng *rand.Rand) *awsProxy {
-	transport := &http.Transport{MaxIdleConnsPerHost: 256, DisableCompression: true}
-	return &awsProxy{target: target, throttleCode: throttleCode, client: &http.Client{Transport: transport}, rng: rng}
-}
-
-func (p *awsProxy) pickFault() awsCallFault {
+// pick returns the fault for the next call. It never chooses one that the caller lists as unsupported.
+func (p *faultPicker) pick(unsupported ...callFault) callFault {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.faultsDisabled.Load() {
-		p.counts[noFault]++
-		return noFault
+	fault := randomFault(p.rng)
+	if p.disabled.Load() || slices.Contains(unsupported, fault) {
+		fault = noFault
 	}
-	n := p.rng.IntN(1000)
-	for m := range callFaults {
-		n -= m.ratePerThousand()
+	p.counts[fault]++
+	return fault
+}
+
+func randomFault(rng *rand.Rand) callFault {
+	n := rng.IntN(1000)
+	for fault := range callFaults {
+		n -= fault.ratePerThousand()
 		if n < 0 {
-			p.counts[m]++
-			return m
+			return fault
 		}
 	}
-	p.counts[noFault]++
 	return noFault
+}
+
+// An awsProxy is an HTTP proxy that injects faults into calls to SQS or DynamoDB.
+type awsProxy struct {
+	target       string // URL
+	throttleCode string // the service's error code for throttling
+	client       *http.Client
+	faults       *faultPicker
+}
+
+func newAWSProxy(target, throttleCode string, faults *faultPicker) *awsProxy {
+	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 256, DisableCompression: true}}
+	return &awsProxy{target: target, throttleCode: throttleCode, client: client, faults: faults}
 }
 
 // ServeHTTP implements [http.Handler].
@@ -87,10 +97,10 @@ func (p *awsProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		panic(http.ErrAbortHandler) // The worker was killed while sending the request.
 	}
-	p.respond(w, r, body, p.pickFault())
+	p.respond(w, r, body, p.faults.pick())
 }
 
-func (p *awsProxy) respond(w http.ResponseWriter, r *http.Request, body []byte, m awsCallFault) {
+func (p *awsProxy) respond(w http.ResponseWriter, r *http.Request, body []byte, m callFault) {
 	switch m {
 	case unsent:
 		panic(http.ErrAbortHandler)
