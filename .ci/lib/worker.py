@@ -3,6 +3,10 @@
 import json
 import sys
 
+# The bundled input has 1,031 refunds that must be paid. Comparing effects with operations is not enough, because a
+# refund that is dead-lettered by mistake counts as neither.
+WANT = {"operations": 1031, "effects": 1031, "double_effects": 0, "in_flight": 0}
+
 
 def main():
     lines = [line for line in open(sys.argv[1], encoding="utf-8").read().splitlines() if line.strip()]
@@ -14,15 +18,9 @@ def main():
         raise SystemExit("the last line is not JSON: %s" % lines[-1])
     print(lines[-1])
     wrong = []
-    for name, want in (("double_effects", 0), ("in_flight", 0)):
+    for name, want in WANT.items():
         if summary.get(name) != want:
             wrong.append("%s is %r, want %d" % (name, summary.get(name), want))
-    if not isinstance(summary.get("operations"), int) or summary["operations"] < 1:
-        wrong.append("operations is %r, want at least 1" % summary.get("operations"))
-    if summary.get("effects") != summary.get("operations"):
-        wrong.append(
-            "effects is %r, want %r (one per operation)" % (summary.get("effects"), summary.get("operations"))
-        )
     if wrong:
         raise SystemExit("; ".join(wrong))
 

@@ -30,18 +30,18 @@ func TestEncodingIsPinned(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("a", 300)
 	const digestOfLong = ".sha256-mDX6a_TiCpueqBJQYwLpiYJyGmz40srmevVxKb8hrpA"
-	for got, want := range map[string]string{
-		keytext.Key("re_17.a:b-c"):       "re_17.a:b-c",
-		keytext.Key("Müller #1, 50%20~"): "Müller #1, 50%20~",
-		keytext.Key("a/b\n"):             "a_b_.sha256-JBcUxi9waVszL9E6X-61iyW_jziZoOQdgNLdaJLY-Ho",
-		keytext.Key(long):                long[:204] + digestOfLong,
-		keyOfFields(t, "eu", "café 1"):   "eu,café 1",
-		keyOfFields(t, "a,b", "50%"):     "a%2Cb,50%25",
-		keytext.Tenant("Müller & Co"):    "Müller & Co",
-		keytext.Tenant(long):             long[:77] + digestOfLong,
+	for _, c := range []struct{ got, want string }{
+		{keytext.Key("re_17.a:b-c"), "re_17.a:b-c"},
+		{keytext.Key("Müller #1, 50%20~"), "Müller #1, 50%20~"},
+		{keytext.Key("a/b\n"), "a_b_.sha256-JBcUxi9waVszL9E6X-61iyW_jziZoOQdgNLdaJLY-Ho"},
+		{keytext.Key(long), long[:204] + digestOfLong},
+		{keyOfFields(t, "eu", "café 1"), "eu,café 1"},
+		{keyOfFields(t, "a,b", "50%"), "a%2Cb,50%25"},
+		{keytext.Tenant("Müller & Co"), "Müller & Co"},
+		{keytext.Tenant(long), long[:77] + digestOfLong},
 	} {
-		if got != want {
-			t.Errorf("got %s, want %s", got, want)
+		if c.got != c.want {
+			t.Errorf("got %s, want %s", c.got, c.want)
 		}
 	}
 }

@@ -15,7 +15,7 @@ ecosystem_localstack() {
   check 'install ministack' need_venv ministack || return
   if check 'start ministack on 4566' start_ministack 4566; then
     check 'localstack/setup creates queue, dead-letter queue and table' setup_local
-    check 'rerunning localstack/setup changes nothing' setup_local
+    check 'rerunning localstack/setup succeeds' setup_local
     check 'localstack/setup reports mismatched settings' setup_names_difference
     check 'make up runs the setup program and fails if setup fails' make_up
     check 'examples/worker over SQS and DynamoDB: every operation took effect once' same_requests first

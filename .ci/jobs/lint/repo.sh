@@ -11,7 +11,8 @@ lint_repo() {
   check 'every go.mod and go.sum is tidy' in_each_module tidy
   check 'downloaded modules match their checksums' go mod verify
   check 'no Go file has over 500 lines, excluding comments' short_files
-  check 'tests sleep in fake time only' sleep_in_bubbles
+  check 'each package whose test files call time.Sleep imports synctest' sleep_in_bubbles
+  check 'each test function that calls time.Sleep enters a synctest bubble' python3 .ci/lib/sleeps.py
   check 'tests that start processes have a build tag' processes_tagged
   check 'no build constraint hides a test from CI' known_constraints
   check 'no integration test requires the "long" tag' integration_is_not_long

@@ -9,8 +9,16 @@ release_bench() {
   fi
   go_test_module 'bench: go test' tests/bench "${BENCH_PACKAGES[@]}"
   check 'the cost per message has not increased' in_bench timeout 600 go run . check
-  check 'scans keep up with a large table, and a comparison of a million lines fits into 500 MiB' make bench-table
+  check 'scans keep up with a large table, and a comparison of a million lines fits into 500 MiB' large_table
   check 'a short soak test detects an injected leak' finds_a_leak
+}
+
+# make bench-table selects tests by name, and go test succeeds even if no name matches.
+large_table() {
+  local output=$RUN_DIR/bench-table.out
+  make bench-table | tee "$output" || return
+  grep '^--- PASS: TestCompareAndExportKeepUpWithALargeTable ' "$output" &&
+    grep '^--- PASS: TestScanKeepsUpWithALargeTable ' "$output" && grep '^BenchmarkCompareAMillion/' "$output"
 }
 
 # The full soak test (make soak) takes half an hour. This short run only proves that it works and can detect a leak.

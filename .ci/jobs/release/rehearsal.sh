@@ -48,7 +48,7 @@ release_is_whole_or_absent() {
   local before
   before=$(git show-ref)
   git config tag.gpgSign true && git config gpg.program false
-  expect_rejection 'nothing was released' "$TRIAL" "$TRIAL_VERSION"
+  expect_rejection 'nothing was released' "$TRIAL" "$TRIAL_VERSION" || return
   git config --unset tag.gpgSign
   [ "$(git show-ref)" = "$before" ]
 }
