@@ -84,10 +84,13 @@ func TestDeployingPageShowsTheCommonCosts(t *testing.T) {
 	}
 	paths := all()
 	for label, name := range map[string]string{
-		"A job or a refund completes":                    "a `Call` under `SameKey`",
+		"A `Job` or a `Call` completes":                  "a `Call` under `SameKey`",
 		"A duplicate is skipped":                         "duplicate after completion",
 		"An attempt fails":                               "failed attempt",
 		"Its retry completes":                            "attempt after a release",
+		"A handler with one step completes":              "the same with one step",
+		"A handler commits two small items with `Tx`":    "operation that commits two small application items",
+		"A handler completes after 25 seconds":           "operation that takes 25 s",
 		"A handler with two steps completes":             "the same with two steps",
 		"An operation completes with an audit trail":     "operation with an audit trail",
 		"An operation completes with a result of 10 KiB": "operation with a result of 10 KiB",
