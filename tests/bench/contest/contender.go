@@ -32,8 +32,10 @@ const (
 func Transports() []string { return []string{SQS, Kafka, KafkaDynamoDB} }
 
 const (
-	lost   = "with our table of keys, drops the redelivery after a handler error or a crash"
-	leased = "our table has no lease renewal and no unknown outcomes"
+	lost    = "with our table of keys, drops the redelivery after a handler error or a crash"
+	leased  = "our table has no lease renewal and no unknown outcomes"
+	reruns  = "with `AtLeastOnce`, repeats the work after a crash"
+	forgets = "forgets its keys on restart"
 )
 
 // BuiltinContenders returns the contenders that need only this module and its dependencies. The first one listed for
@@ -45,19 +47,22 @@ func BuiltinContenders() []Contender {
 			"no renewal of lease or visibility, no unknown outcomes, no check for key reuse, no limit on attempts",
 			false,
 		},
-		{"claimonce", SQS, claimonce, "", "", false},
+		{"claimonce", SQS, claimonce, "", reruns, false},
 		{
 			"hand-written franz-go loop", Kafka, "contenders/kafkaloop", "",
 			"no deduplication; a slow record holds up its partition", false,
 		},
-		{"claimonce, order by key", Kafka, claimonceKafka, task.OrderByKey, "", false},
-		{"claimonce, order by partition", Kafka, claimonceKafka, task.OrderByPartition, "", false},
-		{"claimonce, no order", Kafka, claimonceKafka, task.NoOrder, "", false},
+		{"claimonce, order by key", Kafka, claimonceKafka, task.OrderByKey, forgets, false},
+		{
+			"claimonce, order by partition", Kafka, claimonceKafka, task.OrderByPartition,
+			forgets + "; one record of a partition at a time", false,
+		},
+		{"claimonce, no order", Kafka, claimonceKafka, task.NoOrder, forgets, false},
 		{
 			"hand-written franz-go loop", KafkaDynamoDB, "contenders/kafkaloop", "",
 			"no retries, no renewal of the lease, no unknown outcomes; a slow record holds up its partition", false,
 		},
-		{"claimonce, order by key", KafkaDynamoDB, claimonceKafka, task.OrderByKey, "", false},
+		{"claimonce, order by key", KafkaDynamoDB, claimonceKafka, task.OrderByKey, reruns, false},
 	}
 }
 

@@ -39,8 +39,8 @@ func (s Scenario) String() string {
 		LatePayment:     "a request times out, but is paid later",
 		LateWithCopy:    "the same, with two copies of the message",
 		Stall:           "a handler stalls before paying",
-		Outage:          "the provider pays, then is down for a day",
-		Resent:          "the message is sent again after a day",
+		Outage:          "the provider pays, then is down for five minutes",
+		Resent:          "the message is sent again after five minutes",
 		SearchOverLimit: "a 502, and the search lags beyond its limit",
 	}[s]
 }

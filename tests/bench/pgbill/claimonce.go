@@ -108,6 +108,7 @@ func workloads() []workload {
 func claimonceContender(w workload, fillfactor int) Contender {
 	return Contender{
 		Name: "claimonce", Table: "claimonce_records", Run: w.run,
+		Lacks: "as configured, protects no effect outside the database; forgets a key after 29 days by default",
 		SetUp: func(ctx context.Context, pool *pgxpool.Pool) error {
 			if _, err := postgres.Migrate(ctx, pool); err != nil || fillfactor == 0 {
 				return err
