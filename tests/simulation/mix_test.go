@@ -77,6 +77,7 @@ type mixPayout struct {
 	cutOff    int  // attempts interrupted by a shutdown or a fault before their outcome was stored
 	holders   int  // deliveries that no worker has settled yet
 	offloaded int  // deliveries that a busy worker may have offloaded
+	isolated  bool // nacked for a whole lease while the store failed only some of its scope's writes
 
 	unknown     bool   // The outcome is unknown, and only an operator can resolve it.
 	calls       int    // number of bank calls
