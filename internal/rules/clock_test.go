@@ -27,7 +27,7 @@ func TestEachTimestampUsesTheSaferClock(t *testing.T) {
 		"ClaimedAt":                {claimed.Lease.ClaimedAt, earlier},
 		"FirstAttemptAt":           {claimed.Retry.FirstAttemptAt, earlier},
 		"a step's StartedAt":       {started.Steps[0].StartedAt, earlier},
-		"KeyExpiresAt":             {started.Downstream.KeyExpiresAt, earlier.Add(time.Minute)},
+		"KeyExpiresAt":             {started.Downstream.KeyExpiresAt, earlier.Add(45 * time.Second)},
 		"Attention.At":             {unknown.Attention.At, earlier},
 		"a claim's LockedUntil":    {claimed.Lease.LockedUntil, later.Add(lease)},
 		"a step's LockedUntil":     {started.Lease.LockedUntil, later.Add(lease)},

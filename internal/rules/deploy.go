@@ -12,7 +12,7 @@ import (
 // belong to a different reconcile group (a set of workers that may look up each other's outcomes).
 //
 // The rules detect such differences from two fields of the record, Recovery and Downstream.KeyExpiresAt. The latter is
-// the time when the provider may forget the idempotency key (the downstream key). It is set only if a rerun relies on
+// shortly before the provider may forget the idempotency key (the downstream key). It is set only if a rerun relies on
 // the provider recognizing that key.
 
 // A codedReason pairs a machine-readable reason code with a message for operators.
@@ -139,29 +139,30 @@ func ProviderMayNotDedupe(rec *store.Record) bool {
 	return rec.ReasonCode == store.ReasonKeyNotReliedOn || rec.ReasonCode == store.ReasonKeyExpired
 }
 
-// downstreamKeyExpired reports whether an attempt may have had a side effect and the provider may since have forgotten
-// its key. It checks the stored expiry as well as the configured key TTL, because a deploy may have increased or
-// removed the TTL.
+// downstreamKeyExpired reports whether an attempt may have had a side effect and it is too late to repeat its request.
 func (m *stateMachine) downstreamKeyExpired(mayHaveEffect bool) bool {
-	over := func(t time.Time) bool { return !t.IsZero() && m.laterNow.After(t) }
-	return mayHaveEffect && (over(m.rec.Downstream.KeyExpiresAt) ||
-		over(m.downstreamKeyExpiry(m.rec.Retry.FirstAttemptAt)))
+	deadline := m.RepeatDeadline(m.rec)
+	return mayHaveEffect && !deadline.IsZero() && m.laterNow.After(deadline)
 }
 
-// downstreamKeyExpiry returns the time when the provider may forget a key that it first saw at t. It returns the zero
-// time if DownstreamKeyTTL is not set.
-func (m *stateMachine) downstreamKeyExpiry(t time.Time) time.Time {
-	if m.DownstreamKeyTTL <= 0 || t.IsZero() {
-		return time.Time{}
+// RepeatDeadline returns the last moment at which a request of rec may be sent again, or the zero time if there is no
+// limit. It checks the stored expiry as well as the configured key TTL, because a deploy may have changed the TTL.
+func (r Rules) RepeatDeadline(rec *store.Record) time.Time {
+	stored, configured := rec.Downstream.KeyExpiresAt, KeyExpiry(rec.Retry.FirstAttemptAt, r.DownstreamKeyTTL)
+	if stored.IsZero() || !configured.IsZero() && configured.Before(stored) {
+		return configured
 	}
-	return t.Add(m.DownstreamKeyTTL).Truncate(time.Millisecond)
+	return stored
 }
 
-// stepKeyExpiry returns the time when the provider may forget the downstream key of a step that starts now. It returns
-// the zero time if the step is recovered by looking up its outcome rather than by resending the request.
-func (m *stateMachine) stepKeyExpiry(e StartStep) time.Time {
-	if e.KeyTTL <= 0 {
+// maxKeyMargin is the most time that [KeyExpiry] allows for a request to reach the provider.
+const maxKeyMargin = 5 * time.Minute
+
+// KeyExpiry returns the time after which a key that was first sent at t must not be sent again, or the zero time if t
+// or keyTTL is not set. It leaves a margin, because the provider must still remember the key when the request arrives.
+func KeyExpiry(t time.Time, keyTTL time.Duration) time.Time {
+	if keyTTL <= 0 || t.IsZero() {
 		return time.Time{}
 	}
-	return m.now.Add(e.KeyTTL).Truncate(time.Millisecond)
+	return t.Add(keyTTL - min(keyTTL/4, maxKeyMargin)).Truncate(time.Millisecond)
 }

@@ -67,7 +67,7 @@ func startStates() []startState {
 		},
 		{
 			name: "retryable, doubtful, first attempt within the provider's memory",
-			rec:  with(retryable(), doubtful, tried(memory)), memory: memory,
+			rec:  with(retryable(), doubtful, tried(memory-5*time.Minute)), memory: memory,
 		},
 		{
 			name: "retryable, not doubtful, first attempt longer ago than the provider's memory",

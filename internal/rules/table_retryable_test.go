@@ -129,12 +129,12 @@ func retryableCells() []row {
 				{
 					"claim; claim older",
 					"claimed → in_progress: mode no_rerun, owner new, fence, attempt 2, no reason, lease +1m, " +
-						"heartbeat now, listed never, key expires -1h, expires never",
+						"heartbeat now, listed never, key expires -1h5m, expires never",
 				},
 				{
 					"claim own",
 					"claimed → in_progress: mode no_rerun, fence, attempt 2, no reason, lease +1m, heartbeat now, " +
-						"listed never, key expires -1h, expires never",
+						"listed never, key expires -1h5m, expires never",
 				},
 			},
 		},

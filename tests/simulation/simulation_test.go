@@ -61,6 +61,7 @@ type simulation struct {
 	dice        *dice
 	chance      int // percentage of calls that get an injected fault
 	maxAttempts int
+	maxBackoff  time.Duration
 	receives    int // SQS's maxReceiveCount
 	server      *awstest.Server
 	provider    *fakebank.Provider
@@ -109,12 +110,15 @@ func newSimulation(t *testing.T, seed uint64, r row, plant planted) *simulation 
 		s.outageAt, s.outageFor = c.upTo(chaosDuration/2), c.upTo(chaosDuration/2)
 	}
 	s.receives = pick(c, 1, 3, 5, 10, 100, 1000)
+	if r.expiringKeys { // Keep retrying until the key expires.
+		s.maxAttempts, s.receives, s.maxBackoff = 50, 1000, 5*time.Second
+	}
 	kind := r.kind
 	if kind == "" {
 		kind = fakebank.IgnoresKeys // Arbitrary, because the provider is never called.
 	}
 	var err error
-	s.provider, err = fakebank.Open(fakebank.Config{KeyBehavior: kind, KeyTTL: providerKeyTTL, Hold: providerDelay})
+	s.provider, err = fakebank.Open(fakebank.Config{KeyBehavior: kind, KeyTTL: r.keyTTL(), Hold: providerDelay})
 	if err != nil {
 		t.Fatal(err)
 	}
