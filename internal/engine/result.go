@@ -310,6 +310,13 @@ func (op *Operation) discardTx(ctx context.Context) {
 	}
 }
 
+// Abort makes the attempt end with err, whatever the handler returns.
+func (op *Operation) Abort(err error) {
+	op.mu.Lock()
+	defer op.mu.Unlock()
+	op.steps.abortErr = errors.Join(op.steps.abortErr, err)
+}
+
 // OnTxRejected sets the function that turns a rejected transaction into the handler's error.
 func (op *Operation) OnTxRejected(f func(err error) error) {
 	op.mu.Lock()
