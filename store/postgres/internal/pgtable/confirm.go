@@ -20,13 +20,17 @@ import (
 // no synchronous standby. Otherwise it is the server's start time, which distinguishes it from the new primary after a
 // failover.
 const (
-	ServerIDExpr = `CASE WHEN ` + noStandbyExpr + ` THEN '' ELSE ` + startTimeExpr + ` END`
+	ServerIDExpr = `CASE WHEN ` + noStandbyExpr + ` THEN ` + durableExpr + ` ELSE ` + startTimeExpr + ` END`
 
 	// ServerIDNoWaitExpr is like ServerIDExpr, but also lets the transaction commit without waiting for the standby,
 	// since AwaitReplication will wait instead. Never use it in the application's transaction, because other readers of
 	// the application's data rely on a synchronous commit.
-	ServerIDNoWaitExpr = `CASE WHEN ` + noStandbyExpr + ` THEN ''
+	ServerIDNoWaitExpr = `CASE WHEN ` + noStandbyExpr + ` THEN ` + durableExpr + `
 		WHEN set_config('synchronous_commit', 'local', true) = 'local' THEN ` + startTimeExpr + ` END`
+
+	// durableExpr is always "". It makes the transaction survive a crash even if the connection commits asynchronously.
+	durableExpr = `CASE WHEN current_setting('synchronous_commit') = 'off'
+		THEN left(set_config('synchronous_commit', 'on', true), 0) ELSE '' END`
 
 	noStandbyExpr = `current_setting('synchronous_standby_names') = '' OR pg_is_in_recovery()`
 	startTimeExpr = `extract(epoch FROM pg_postmaster_start_time())::text`
