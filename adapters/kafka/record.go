@@ -151,6 +151,9 @@ func (r *recordDelivery) toMessage() *queue.Message {
 			m.DeadLetterReason = r.forwarded.Reason
 		}
 	}
+	if m.DecodeErr == nil && r.isForeignRetry() {
+		m.DecodeErr = errForeignRetry
+	}
 	if m.DecodeErr == nil && r.isRetryOfUnsubscribedTopic() {
 		m.DecodeErr = r.unsubscribedTopicError()
 	}

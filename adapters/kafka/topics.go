@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -53,6 +54,15 @@ func (r *recordDelivery) originalLocation() string {
 	}
 	return r.id()
 }
+
+// isForeignRetry reports whether another program wrote the record to the Retry topic. That includes a worker's copy of
+// such a record, which it makes if it cannot write the dead letter.
+func (r *recordDelivery) isForeignRetry() bool {
+	return r.part.isRetryTopic && (r.forwarded == nil || topicOfLocation(r.forwarded.source) == r.part.topic)
+}
+
+var errForeignRetry = errors.New("do not redrive or resend this record unless you know that it never ran: " +
+	"another program wrote it to the Retry topic and may have processed it")
 
 // strayRetryGracePeriod is the extra delay for a retry whose original topic this source does not consume. It gives a
 // worker that does consume the topic time to take over the partition.
