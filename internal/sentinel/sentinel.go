@@ -33,6 +33,8 @@ var (
 	// ErrLeftToRelay matches a failure to send outbox messages that a background sender (outbox.Relay) will retry. The
 	// HTTP middleware can then report success, instead of asking its client to retry.
 	ErrLeftToRelay = errors.New("left to the relay")
+	// ErrNoResponse means that an HTTP handler returned without writing a status.
+	ErrNoResponse = errors.New("the handler wrote no response")
 	// ErrRedirected means that an HTTP handler returned 307 or 308, so the client will send the same idempotency key to
 	// the new URL. It tells the engine to accept that follow-up request instead of rejecting it as key reuse.
 	ErrRedirected = errors.New("the request was redirected")
