@@ -26,7 +26,7 @@ func (h *harness) play(commands string) []string {
 //	config [slots=2] [tenants] [operations] [shared] [limit=5] [max-parked=3] [parked-bytes=100] [max-partial=2]
 //	       [pdf-slots=1]
 //	                     creates a new scheduler
-//	add NAMES [receives=2] [size=10] [retention=5m] [lane=g] [operation=pay]
+//	add NAMES [receives=2] [size=10] [retention=5m] [age=2m] [lane=g] [operation=pay]
 //	start                starts every entry that is allowed to start
 //	finish NAMES OUTCOME [delay=1s] [retry-after=1m] [partial] [unsettled]
 //	                     finishes entries, and removes them unless delay or unsettled is given
@@ -52,7 +52,7 @@ func (h *harness) do(verb string, a arguments) {
 			scope := OperationTenantScope{Operation: a.text["operation"], Tenant: tenantOf(name)}
 			h.add(&Entry{
 				UserData: name, Scope: scope, ReceiveCount: a.number("receives", 1), Size: a.number("size", 1),
-				Retention: a.duration("retention", 0),
+				Retention: a.duration("retention", 0), Age: a.duration("age", 0),
 			},
 				a.text["lane"])
 		}
