@@ -266,3 +266,17 @@ func TestAdviceForImportedRecordReflectsItsContents(t *testing.T) {
 		}
 	}
 }
+
+// Every worker would refuse this retry, so the advice must not promise one or suggest a redrive.
+func TestAdviceForRetryableRecordWhoseKeyHasExpired(t *testing.T) {
+	withFixture(t, func(t *testing.T, b fixture) {
+		b.attempt(job("late"), dedupe.SameKey(time.Hour), failsInStep(errDown))
+		for _, wantTooLate := range []bool{false, true} {
+			text := strings.Join(b.Advise(b.load("late")).Text, " ")
+			if strings.Contains(text, "too late to repeat") != wantTooLate {
+				t.Errorf("got %q, want it to say that it is too late: %t", text, wantTooLate)
+			}
+			time.Sleep(56 * time.Minute)
+		}
+	})
+}
