@@ -222,6 +222,16 @@ func (op *Operation) AmendResult(edit func(rec store.Record, additions *store.Re
 	return nil
 }
 
+// MessageCount returns how many outbox messages the handler has added so far.
+func (op *Operation) MessageCount() int {
+	op.mu.Lock()
+	defer op.mu.Unlock()
+	if op.resultAdditions == nil {
+		return 0
+	}
+	return len(op.resultAdditions.OutboxMessages)
+}
+
 // RestrictResultReplay calls edit to set Replay and ValidUntil, which let a handler withhold a result such as a
 // one-time token from duplicates. Unlike [Operation.AmendResult], it also works inside a step, because rejecting the
 // call would cause the token to be stored and replayed.
@@ -308,13 +318,6 @@ func (op *Operation) discardTx(ctx context.Context) {
 	if panicErr := safecall.RunInGoroutine(func() { tx.Discard(ctx) }); panicErr != nil {
 		op.logger().ErrorContext(ctx, "a transaction could not be discarded", "err", panicErr)
 	}
-}
-
-// Abort makes the attempt end with err, whatever the handler returns.
-func (op *Operation) Abort(err error) {
-	op.mu.Lock()
-	defer op.mu.Unlock()
-	op.steps.abortErr = errors.Join(op.steps.abortErr, err)
 }
 
 // OnTxRejected sets the function that turns a rejected transaction into the handler's error.

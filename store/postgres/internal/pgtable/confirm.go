@@ -28,7 +28,10 @@ const (
 	ServerIDNoWaitExpr = `CASE WHEN ` + noStandbyExpr + ` THEN ` + durableExpr + `
 		WHEN set_config('synchronous_commit', 'local', true) = 'local' THEN ` + startTimeExpr + ` END`
 
-	// durableExpr is always "". It makes the transaction survive a crash even if the connection commits asynchronously.
+	// durableExpr evaluates to "". If synchronous_commit is off, it turns the setting on for the current transaction,
+	// because a crash could otherwise lose a commit that was already reported
+	// (https://www.postgresql.org/docs/current/wal-async-commit.html). Check reports the setting too, but not every
+	// program calls it, and it cannot see the application's own connections.
 	durableExpr = `CASE WHEN current_setting('synchronous_commit') = 'off'
 		THEN left(set_config('synchronous_commit', 'on', true), 0) ELSE '' END`
 
