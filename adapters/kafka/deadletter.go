@@ -248,9 +248,8 @@ func (s *Source) Redrive(ctx context.Context, m *queue.Message, topic string, fo
 		return fmt.Errorf("kafka: %s message %s: %w: %w", what, m.ID, queue.ErrMisconfigured, r.forwarded.decodeErr)
 	}
 	if from := s.OriginalTopic(m); from != "" && from != topic && !slices.Contains(formerNames, from) {
-		return fmt.Errorf("kafka: %s message %s: %w: the message came from the topic %.249q; "+
-			"send it there, not to %s",
-			what, m.ID, queue.ErrMisconfigured, from, topic)
+		return fmt.Errorf("kafka: %s message %s: %w: the message came from the topic %.249q; %s",
+			what, m.ID, queue.ErrMisconfigured, from, wrongTopicAdvice(m, topic))
 	}
 	if !s.canCommitRedrive(r) {
 		return fmt.Errorf("kafka: %s message %s: %w", what, m.ID, errTooManyRedriveGaps)
@@ -272,4 +271,12 @@ func (s *Source) Redrive(ctx context.Context, m *queue.Message, topic string, fo
 	s.trackRedrive(r)
 	s.markForwardedRecordDone(r)
 	return nil
+}
+
+// wrongTopicAdvice says what to do with a dead letter that did not come from topic.
+func wrongTopicAdvice(m *queue.Message, topic string) string {
+	if written, _ := deadletter.Read(m); dlqmeta.IsForeignRetry(written.Detail) {
+		return dlqmeta.ForeignRetryAdvice
+	}
+	return "send it there, not to " + topic
 }

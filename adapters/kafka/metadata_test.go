@@ -204,6 +204,34 @@ func TestWindowMustExceedTopicRetention(t *testing.T) {
 	}
 }
 
+// Both topics keep records for three days. The configured Retention counts only if the broker does not report that.
+func TestRetryTopicIsComparedWithConfiguredRetentionIfNoneIsReported(t *testing.T) {
+	t.Parallel()
+	for _, denied := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			b, err := newBroker(t.Context())
+			basetest.Must(t, err)
+			defer b.Close()
+			for _, topic := range []string{"orders", "orders.retry"} {
+				basetest.Must(t, b.CreateTopic(topic, 1, map[string]string{"retention.ms": "259200000"}))
+			}
+			if denied {
+				b.Fault(kfake.Fault{
+					Keys: []kmsg.Key{kmsg.DescribeConfigs}, Resource: "orders",
+					Err: kerr.TopicAuthorizationFailed, Count: -1,
+				})
+			}
+			cfg := b.config()
+			cfg.Topic, cfg.Retry, cfg.Retention = "orders", "orders.retry", 7*24*time.Hour
+			s := cfg.source()
+			defer func() { _ = s.Close(t.Context()) }()
+			if err := s.Check(t.Context()); errors.Is(err, queue.ErrMisconfigured) != denied {
+				t.Errorf("got %v, want ErrMisconfigured: %t", err, denied)
+			}
+		})
+	}
+}
+
 func TestCheckWarnsAboutUnreadableConfigAndShortDeadLetterRetention(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/internal/stdext/optionaltime"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -152,7 +153,7 @@ func (r *recordDelivery) toMessage() *queue.Message {
 		}
 	}
 	if m.DecodeErr == nil && r.isForeignRetry() {
-		m.DecodeErr = errForeignRetry
+		m.DecodeErr = dlqmeta.ErrForeignRetry
 	}
 	if m.DecodeErr == nil && r.isRetryOfUnsubscribedTopic() {
 		m.DecodeErr = r.unsubscribedTopicError()

@@ -1,7 +1,6 @@
 package kafka
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -56,13 +55,11 @@ func (r *recordDelivery) originalLocation() string {
 }
 
 // isForeignRetry reports whether another program wrote the record to the Retry topic. That includes a worker's copy of
-// such a record, which it makes if it cannot write the dead letter.
+// such a record, which it makes if it cannot write the dead letter. A new group reads the Retry topic from the
+// beginning, so running these records would repeat whatever the other program has already done.
 func (r *recordDelivery) isForeignRetry() bool {
 	return r.part.isRetryTopic && (r.forwarded == nil || topicOfLocation(r.forwarded.source) == r.part.topic)
 }
-
-var errForeignRetry = errors.New("do not redrive or resend this record unless you know that it never ran: " +
-	"another program wrote it to the Retry topic and may have processed it")
 
 // strayRetryGracePeriod is the extra delay for a retry whose original topic this source does not consume. It gives a
 // worker that does consume the topic time to take over the partition.

@@ -10,8 +10,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/dedupe"
@@ -199,4 +201,52 @@ func TestInvalidTopicListIsRejected(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The old consumer read its retry topic with a group of its own, so the worker's group starts at the beginning.
+func TestOldConsumersRetryIsDeadLetteredWithAWarning(t *testing.T) {
+	t.Parallel()
+	for name, failedWrites := range map[string]int{"directly": 0, "after the dead-letter write has failed": 8} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			onTwoTopics(t, func(t *testing.T, x *fixture) {
+				x.produceTo("retry", job("ann", "refund-17", 0))
+				if failedWrites > 0 { // The worker then copies the record to the Retry topic, with its own headers.
+					x.Fault(kfake.Fault{
+						Keys: []kmsg.Key{kmsg.Produce}, Topic: x.kafka.DeadLetter,
+						Err: kerr.TopicAuthorizationFailed, Count: failedWrites,
+					})
+				}
+				x.start()
+				x.await("the record has run or is dead-lettered", time.Hour, func() bool {
+					return len(x.ran())+len(x.dead()) > 0
+				})
+				x.wantRanOnce(0)
+				for _, name := range []string{deadletter.AttributeDetail, deadletter.AttributeHistory} {
+					if got := header(x.dead()[0], name); !strings.Contains(got, "may have run it") {
+						t.Errorf("got %s %q, want a warning that the record may have run", name, got)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestRedriveDoesNotSuggestSendingOldConsumersRetryBack(t *testing.T) {
+	t.Parallel()
+	onTwoTopics(t, func(t *testing.T, x *fixture) {
+		x.produceTo("retry", job("ann", "refund-17", 0))
+		x.start()
+		x.await("the record is dead-lettered", time.Minute, func() bool { return len(x.dead()) == 1 })
+		cfg := x.config()
+		cfg.Group, cfg.Topic, cfg.DeadLetter, cfg.Order = "redrive", "dead", "jobs", kafka.OrderNone
+		dead := cfg.source()
+		defer func() { _ = dead.Close(t.Context()) }()
+		messages, err := dead.Receive(t.Context(), 1)
+		basetest.Must(t, err)
+		err = dead.Redrive(t.Context(), messages[0], "jobs")
+		if err == nil || !strings.Contains(err.Error(), "may have run it") {
+			t.Errorf("got %v, want a refusal that says that the record may have run", err)
+		}
+	})
 }

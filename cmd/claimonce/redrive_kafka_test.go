@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/ops/admin/kafkaadmin"
 	"github.com/claimonce/claimonce/queue"
@@ -75,6 +76,23 @@ func TestRedriveOnKafka(t *testing.T) {
 		h.exec(line+" --invalid --yes", 0)
 		h.wantRedriven(client, "order-2")
 		h.exec(line, 0)
+	})
+}
+
+func TestEveryPreviewWarnsThatOldConsumersRetryMayHaveRun(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		client, brokers := openTopics(h, "refunds", "refunds.dead")
+		h.produceDeadLetter(client, "order-1", deadletter.MalformedBody,
+			kgo.RecordHeader{Key: deadletter.AttributeSource, Value: []byte("refunds.retry/0/0")},
+			kgo.RecordHeader{Key: deadletter.AttributeIdentity, Value: []byte(`{"operation":"refund"}`)},
+			kgo.RecordHeader{Key: deadletter.AttributeDetail, Value: []byte(dlqmeta.ErrForeignRetry.Error())})
+		flags := " -o refund --brokers " + brokers + " --topic refunds --dead-letters refunds.dead"
+		const renamed, warning = " --renamed-topic refunds.retry=refunds", "may have run it"
+		h.wantText("dead-letters"+flags, warning)
+		h.wantText("redrive --invalid"+flags+renamed, warning, "redrive!")
+		if out := h.exec("redrive"+flags+renamed, 0); strings.Contains(out, "resend the message") {
+			t.Errorf("got %s, want no advice to resend the message", out)
+		}
 	})
 }
 
