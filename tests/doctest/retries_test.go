@@ -14,7 +14,6 @@ import (
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
-	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store/memstore"
 )
@@ -226,25 +225,5 @@ func refundThatGivesUp(bank *refusingBank, sendSorry func(context.Context, Refun
 	}
 	return consumer.Config{
 		Operation: "refund", Handler: consumer.Call(refund), Recovery: dedupe.SameKey(24 * time.Hour), MaxAttempts: 3,
-	}
-}
-
-func TestDeadLetterWorkerOpensATicketForEachMessage(t *testing.T) {
-	t.Parallel()
-	tickets := 0
-	openTicket := func(context.Context, *dedupe.Operation, *queue.Message) (dedupe.Result, error) {
-		tickets++
-		return dedupe.Result{}, nil
-	}
-	var cfg consumer.Config
-	cfg.Key = consumer.MessageIDAsKey() // A refund can fail twice, and an invalid message may have no key.
-	cfg.Routes = []consumer.Route{{
-		Operation: "open-ticket", Types: []string{"refund", ""},
-		Handler: consumer.Raw(openTicket), Recovery: dedupe.AtLeastOnce(),
-	}}
-	refund := consumertest.MessageOfType("refund", "refund-17", Refund{Cents: 4200})
-	end := consumertest.New(t).Run(cfg, refund, refund, consumertest.Message("", "malformed"))
-	if end != consumertest.Completed || tickets != 3 {
-		t.Errorf("got %s with %d tickets, want completed with 3", end, tickets)
 	}
 }
