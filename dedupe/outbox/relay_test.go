@@ -123,6 +123,27 @@ func TestBrokenDestinationCausesNoDuplicatesElsewhere(t *testing.T) {
 	})
 }
 
+// The caller of Do may never retry, whereas a message is redelivered until its outbox messages have been sent.
+func TestRelaySendsWhatDoLeftUnsentUnlessAMessageIsRedelivered(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newRelayFixture(t)
+		for id, opts := range map[string][]dedupe.Option{"request": nil, "message": {dedupe.MessageID("m-1")}} {
+			s.rejected = id
+			ship := func(ctx context.Context, op *dedupe.Operation) (any, error) {
+				return nil, outbox.Send(ctx, op, dedupe.OutboxMessage{To: "labels", Body: []byte(id)})
+			}
+			k := dedupe.Key{Operation: "ship", ID: id}
+			if _, err := dedupetest.Do(t.Context(), s.client, k, []byte(`{}`), ship, opts...); err == nil {
+				t.Fatalf("%s: got no error, want the send to fail", id)
+			}
+		}
+		s.rejected = ""
+		s.run(t, time.Hour)
+		s.wantCopies(t, "map[request:1]")
+	})
+}
+
 func TestReadOnlyStoreDoesNotFloodADestination(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
