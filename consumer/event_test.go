@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
@@ -140,5 +141,16 @@ func TestMessagesRequeuedBehindGroupHeadHaveNoOutcome(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// A handler's error may quote the body, and RedactErrors does not apply to Event.Err.
+func TestLoggedEventOmitsTheError(t *testing.T) {
+	t.Parallel()
+	var log strings.Builder
+	e := consumer.Event{Reason: deadletter.Failed, Err: errors.New("card 4242424242424242 was declined")}
+	slog.New(slog.NewJSONHandler(&log, nil)).InfoContext(t.Context(), "delivery", "event", e)
+	if got := log.String(); strings.Contains(got, "4242424242424242") || !strings.Contains(got, e.Reason) {
+		t.Errorf("got %s, want the reason but not the error", got)
 	}
 }
