@@ -325,6 +325,11 @@ func TestReplayPolicies(t *testing.T) {
 		"never": {
 			replay(store.ReplayNever), fresh, map[time.Duration]string{0: "(not_replayable)"}, false,
 		},
+		"never, and no longer valid": {
+			func(op *dedupe.Operation) { replay(store.ReplayNever)(op); validFor(time.Minute)(op) }, fresh,
+			map[time.Duration]string{time.Hour: "(not_replayable)"},
+			false,
+		},
 		"invalid policy": {replay("nevr"), fresh, map[time.Duration]string{0: "(not_replayable)"}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -358,6 +363,28 @@ func TestReplayPolicies(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// An HTTP route stores its error response with the failure. A retry of a declined purchase must not get the goods.
+func TestResultOfFailedOperationIsNotRegenerated(t *testing.T) {
+	t.Parallel()
+	goods := func(context.Context, dedupe.Key) (dedupe.Result, error) {
+		return dedupe.Result{Status: 201, Body: []byte("a fresh link")}, nil
+	}
+	for name, set := range map[string]func(*dedupe.Operation){
+		"Replay": replay(store.ReplayRegenerated), "ValidUntil": validFor(-time.Hour),
+	} {
+		cfg := dedupe.Config{Results: newResultStorage(t, results.Config{Regenerate: goods})}
+		client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), cfg)
+		run := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation,
+			func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+				set(op)
+				return dedupe.Result{Status: 402}, dedupe.Permanent(errors.New("declined"))
+			})
+		if got := replayedResult(t, client, run.Record); got.Status != 402 || len(got.Body) > 0 {
+			t.Errorf("%s: got status %d and body %q, want 402 without a body", name, got.Status, got.Body)
+		}
 	}
 }
 
