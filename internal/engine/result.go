@@ -330,9 +330,9 @@ func (op *Operation) OnTxRejected(f func(err error) error) {
 // mapTxRejection converts a transaction rejection into a handler error. It never returns nil, because nothing was
 // committed and the operation must not be considered complete.
 func mapTxRejection(err error, onRejected func(error) error) (out error) {
-	// ErrAborted (a deadlock, for example) does not mean that the handler's writes are invalid, so do not let the
-	// callback make it permanent.
-	if onRejected == nil || errors.Is(err, store.ErrAborted) {
+	// Neither ErrAborted (a deadlock, for example) nor ErrMisconfigured (a missing table or permission) means that this
+	// operation's writes are invalid, so do not let the callback make them permanent.
+	if onRejected == nil || IsAnyError(err, store.ErrAborted, store.ErrMisconfigured) {
 		return err
 	}
 	if panicErr := safecall.RunInGoroutine(func() {

@@ -328,6 +328,27 @@ func TestOnRejectedCanFailOperationPermanently(t *testing.T) {
 	})
 }
 
+// Otherwise one bad deploy would fail every operation for good, and a redrive would not help.
+func TestMisconfiguredTxIsNotPassedToOnRejected(t *testing.T) {
+	t.Parallel()
+	for name, err := range map[string]error{
+		"a missing permission": store.ErrMisconfigured,
+		"a malformed write":    errors.Join(store.ErrRejected, store.ErrMisconfigured),
+	} {
+		withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
+			b.misconfig = err
+			s := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation,
+				func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+					op.OnRejected(dedupe.Permanent)
+					return credit("cash")(ctx, op)
+				})
+			if s.State != store.StateRetryable {
+				t.Errorf("%s: got %v, want retryable", name, s.State)
+			}
+		})
+	}
+}
+
 // An OnRejected callback that returns nil or panics must not make a rejected transaction look successful.
 func TestRejectedTxIsNeverReportedAsCompleted(t *testing.T) {
 	t.Parallel()

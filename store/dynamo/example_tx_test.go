@@ -52,6 +52,8 @@ func book(op *dedupe.Operation, account, amount string) (string, error) {
 		UpdateExpression:          aws.String("ADD balance :amount"),
 		ExpressionAttributeValues: map[string]types.AttributeValue{":amount": number},
 	}}
-	op.OnRejected(dedupe.Permanent) // The entry already exists, so no retry can help.
+	// If the entry already exists, leave the operation to an operator. Permanent would report that nothing was booked,
+	// and the caller could then book it again under a new key.
+	op.OnRejected(dedupe.Unknown)
 	return id, dynamo.Tx(op, entry, balance)
 }

@@ -267,8 +267,8 @@ func TestOldDuplicateIsRejected(t *testing.T) {
 			t.Errorf("duplicate within the window: got error %v, Skipped = %v; want it skipped", err, within.Skipped)
 		}
 		time.Sleep(2 * window)
-		if got, err := do(); !errors.Is(err, dedupe.ErrFailed) {
-			t.Errorf("the old duplicate got %+v, %v; want a rejection", got, err)
+		if got, err := do(); !errors.Is(err, dedupe.ErrOutcomeUnknown) { // ErrFailed would allow a new order.
+			t.Errorf("the old duplicate got %+v, %v; want it left to an operator", got, err)
 		}
 		out, err := client.GetItem(t.Context(), &dynamodb.GetItemInput{
 			TableName: aws.String("books"),
