@@ -45,9 +45,9 @@ type Config struct {
 	//
 	// The default is localhost and loopback addresses.
 	Hosts []string
-	// RequireApproval prevents one user's mistake from causing a duplicate payment. Every manual completion, and every
-	// decision or redrive that could repeat a payment, becomes a proposal that another user with the Decide permission
-	// must approve within an hour. It requires Authenticate.
+	// RequireApproval prevents one user's mistake from causing a duplicate payment. Every decision that completes an
+	// operation or drops its unsent messages, and every decision or redrive that could repeat a payment, becomes a
+	// proposal that another user with the Decide permission must approve within an hour. It requires Authenticate.
 	//
 	// The default is false.
 	RequireApproval bool
