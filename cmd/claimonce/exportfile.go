@@ -174,6 +174,15 @@ func (p *partialExportFile) appendAndCheckpoint(lines []byte, at *exportCheckpoi
 	return p.saveCheckpoint(*at)
 }
 
+// appendTotal ends the file with an [exportTotal]. No checkpoint covers that line, so a resumed export discards it and
+// writes it again.
+func (p *partialExportFile) appendTotal(records int) error {
+	if err := json.NewEncoder(p.file).Encode(exportTotal{TotalRecords: records}); err != nil {
+		return err
+	}
+	return p.file.Sync()
+}
+
 // checkSoleWriter returns an error if another run has taken over the file, for example because an operator used
 // --resume while this export was still running. Two writers would duplicate or lose lines. It compares the checkpoint
 // as well as the file size, because the other run may have written different pages of the same total size.

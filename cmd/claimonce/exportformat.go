@@ -29,6 +29,12 @@ type exportLine struct {
 	Result        *exportedResult `json:"result,omitempty"` // shadows recordJSON.Result, whose body is in base64
 }
 
+// An exportTotal is the last line of an export that holds all the records of one operation. Without it, import could
+// not tell that records are missing.
+type exportTotal struct {
+	TotalRecords int `json:"total_records"`
+}
+
 // An exportedResult is a handler's result in an export. The body is included only with --result, in at most one of the
 // fields JSON, Text, Base64 and Stored.
 type exportedResult struct {
