@@ -25,7 +25,7 @@ type bankResponse struct {
 }
 
 // A scriptedBank is an HTTP server that ignores idempotency keys. It gives the scripted responses first, and then pays
-// every request. It also implements firstrefund.Bank, by adding a search to the guide's client.
+// every request. It also implements firstrefund.Bank, by adding a status and a search to the guide's client.
 type scriptedBank struct {
 	client *BankClient
 
@@ -65,13 +65,14 @@ func (b *scriptedBank) execute(reference string) (status int) {
 	return response.status
 }
 
-func (b *scriptedBank) Refund(ctx context.Context, reference string, r firstrefund.Refund) (string, error) {
+func (b *scriptedBank) Refund(ctx context.Context, reference string, r firstrefund.Refund) (firstrefund.Entry, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	b.mu.Lock()
 	b.cancel = cancel
 	b.mu.Unlock()
-	return b.client.Refund(ctx, reference, Refund{Cents: r.Cents})
+	id, err := b.client.Refund(ctx, reference, Refund{Cents: r.Cents})
+	return firstrefund.Entry{ID: id, Status: "pending"}, err
 }
 
 func (b *scriptedBank) Search(_ context.Context, reference string) (entries []firstrefund.Entry, _ error) {

@@ -14,8 +14,9 @@ import (
 // simulatedBank adapts a fakebank.Provider to Bank.
 type simulatedBank struct{ *fakebank.Provider }
 
-func (b simulatedBank) Refund(_ context.Context, reference string, r Refund) (string, error) {
-	return b.Pay(reference, r.Charge)
+func (b simulatedBank) Refund(_ context.Context, reference string, r Refund) (Entry, error) {
+	id, err := b.Pay(reference, r.Charge)
+	return Entry{ID: id, Status: "paid"}, err
 }
 
 func (b simulatedBank) Search(_ context.Context, reference string) ([]Entry, error) {

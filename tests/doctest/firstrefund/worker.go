@@ -4,6 +4,7 @@ package firstrefund
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"time"
 
@@ -22,11 +23,11 @@ type Refund struct {
 
 // Bank is your client for the provider.
 type Bank interface {
-	Refund(ctx context.Context, reference string, r Refund) (id string, err error)
+	Refund(ctx context.Context, reference string, r Refund) (Entry, error)
 	Search(ctx context.Context, reference string) ([]Entry, error)
 }
 
-// Entry is one search result.
+// Entry is the bank's record of one refund.
 type Entry struct{ ID, Status string }
 
 type refunder struct{ bank Bank }
@@ -49,11 +50,21 @@ func (w refunder) refund(ctx context.Context, downstreamKey string, r Refund) (s
 	if r.Charge == "" || r.Cents <= 0 { // A missing or misspelled JSON field arrives as zero.
 		return "", dedupe.Permanent(errors.New("invalid refund"))
 	}
-	id, err := w.bank.Refund(ctx, downstreamKey, r)
+	entry, err := w.bank.Refund(ctx, downstreamKey, r)
 	if errors.Is(err, errDisputed) {
 		return "", dedupe.Permanent(err) // The bank said no, so nothing was paid.
 	}
-	return id, err // A timeout or a 503 can come after the payment.
+	if err != nil {
+		return "", err // A timeout or a 503 can come after the payment.
+	}
+	switch entry.Status {
+	case "paid", "pending":
+		return entry.ID, nil
+	case "declined": // A declined refund can have an id and no error.
+		return "", dedupe.Permanent(fmt.Errorf("refund %s was declined", entry.ID))
+	default: // The bank may have paid, so the error is not Permanent.
+		return "", fmt.Errorf("refund %s has the unrecognized status %q", entry.ID, entry.Status)
+	}
 }
 
 func (w refunder) find(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
@@ -62,8 +73,12 @@ func (w refunder) find(ctx context.Context, q reconcile.Query) (id string, found
 		return "", false, err
 	}
 	for _, entry := range entries {
-		if entry.Status != "declined" {
+		switch entry.Status {
+		case "paid", "pending":
 			return entry.ID, true, nil
+		case "declined": // Another attempt may have been accepted, so keep looking.
+		default:
+			return "", false, fmt.Errorf("refund %s has the unrecognized status %q", entry.ID, entry.Status)
 		}
 	}
 	return "", false, nil

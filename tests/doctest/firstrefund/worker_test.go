@@ -12,12 +12,12 @@ import (
 // fakeBank pays every request, including duplicates.
 type fakeBank struct{ paid []string }
 
-func (b *fakeBank) Refund(ctx context.Context, reference string, _ Refund) (string, error) {
+func (b *fakeBank) Refund(ctx context.Context, reference string, _ Refund) (Entry, error) {
 	if err := ctx.Err(); err != nil { // This check lets EveryCrash inject a crash here too.
-		return "", err
+		return Entry{}, err
 	}
 	b.paid = append(b.paid, reference)
-	return "re_1", nil
+	return Entry{ID: "re_1", Status: "paid"}, nil
 }
 
 func (b *fakeBank) Search(_ context.Context, reference string) ([]Entry, error) {
@@ -46,12 +46,12 @@ type failingBank struct {
 	requests                 int
 }
 
-func (b *failingBank) Refund(context.Context, string, Refund) (string, error) {
+func (b *failingBank) Refund(context.Context, string, Refund) (Entry, error) {
 	b.requests++
 	if b.requests <= b.timeouts {
-		return "", errors.New("timeout")
+		return Entry{}, errors.New("timeout")
 	}
-	return "", errDisputed
+	return Entry{}, errDisputed
 }
 
 func (b *failingBank) Search(context.Context, string) ([]Entry, error) {
@@ -82,5 +82,47 @@ func TestBankFailuresProduceDocumentedOutcomes(t *testing.T) {
 		if got := consumertest.New(t).Run(config(&c.bank), m); got != c.want || c.bank.requests != c.wantRequests {
 			t.Errorf("%s: got %s with %d requests, want %s with %d", name, got, c.bank.requests, c.want, c.wantRequests)
 		}
+	}
+}
+
+// statusBank responds to every request with an id and a status, and never with an error.
+type statusBank struct {
+	status, searchStatus string
+	requests, searches   int
+}
+
+func (b *statusBank) Refund(context.Context, string, Refund) (Entry, error) {
+	b.requests++
+	return Entry{ID: "re_1", Status: b.status}, nil
+}
+
+func (b *statusBank) Search(context.Context, string) ([]Entry, error) {
+	b.searches++
+	return []Entry{{ID: "re_1", Status: b.searchStatus}}, nil
+}
+
+func TestRefundStatusDeterminesTheOutcome(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		status, searchStatus string
+		want                 consumertest.Status
+		wantLookup           bool
+	}{
+		"declined":                {"declined", "declined", consumertest.DeadLettered, false},
+		"pending":                 {"pending", "pending", consumertest.Completed, false},
+		"unrecognized":            {"in_review", "in_review", consumertest.Unknown, true},
+		"unrecognized, then paid": {"in_review", "paid", consumertest.Completed, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			bank := &statusBank{status: c.status, searchStatus: c.searchStatus}
+			m := consumertest.Message("refund-17", Refund{Charge: "ch_1", Cents: 4200})
+			if got := consumertest.New(t).Run(config(bank), m, m); got != c.want || bank.requests != 1 {
+				t.Errorf("got %s with %d requests, want %s with 1", got, bank.requests, c.want)
+			}
+			if (bank.searches > 0) != c.wantLookup {
+				t.Errorf("got %d searches, want a lookup: %t", bank.searches, c.wantLookup)
+			}
+		})
 	}
 }
