@@ -210,7 +210,15 @@ func (s *Source) DeadLetterURL(ctx context.Context) (string, error) {
 //
 // The redriven message has its original attributes restored and keeps its age and m.Identity. On a FIFO queue, it goes
 // to the back of its message group. See also [Config].SourceQueueRetention.
+//
+// If the dead letter is known to come from a queue with a different name, Redrive sends nothing and returns an error
+// that wraps [queue.ErrMisconfigured], because the message could run as a different operation. To redrive the dead
+// letters of a renamed queue, use sqsadmin.Queue and set its FormerNames.
 func (s *Source) Redrive(ctx context.Context, m *queue.Message, queueURL string) error {
+	return s.redrive(ctx, m, queueURL, nil)
+}
+
+func (s *Source) redrive(ctx context.Context, m *queue.Message, queueURL string, formerNames []string) error {
 	const what = "redrive a message from"
 	d, err := s.deliveryOf(what, m)
 	if err != nil {
@@ -221,6 +229,11 @@ func (s *Source) Redrive(ctx context.Context, m *queue.Message, queueURL string)
 	}
 	if err := checkSameQueueType(queueURL, s.url); err != nil {
 		return s.wrapError(what, err)
+	}
+	if origin := d.OtherOrigin(queueURL, formerNames); origin != "" {
+		return s.wrapError(what, fmt.Errorf("%w: the message came from the queue %.80q; send it there, "+
+			"or set sqsadmin.Queue.FormerNames if %s replaced that queue and uses the same provider",
+			queue.ErrMisconfigured, origin, queueNameOf(queueURL)))
 	}
 	if err := s.checkStillHeld(ctx, m, d); err != nil {
 		return err

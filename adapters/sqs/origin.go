@@ -1,0 +1,57 @@
+package sqs
+
+import (
+	"context"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
+)
+
+// This file determines which queue a dead letter came from. Several queues can share a dead-letter queue, and the
+// worker of the wrong queue could pay through a different provider or delete the message as a duplicate.
+//
+// Queues are compared by name, because a worker's dead letter does not store the account or the region. Package
+// sqsadmin calls the exported methods below through a message's Receipt.
+
+// OtherOrigin returns the name of the queue that this dead letter came from. It returns "" if that is the queue at
+// queueURL or one of formerNames, or if the origin is not known.
+func (d *delivery) OtherOrigin(queueURL string, formerNames []string) string {
+	name, movedFrom := path.Base(queueURL), d.movedFrom()
+	if movedFrom == name { // Any source attribute is left over from an earlier dead-lettering.
+		return ""
+	}
+	// Check both origins, because SQS may have moved the message out of another shared dead-letter queue.
+	for _, origin := range []string{movedFrom, d.sourceAttribute()} {
+		if origin != "" && origin != name && !slices.Contains(formerNames, origin) {
+			return origin
+		}
+	}
+	return ""
+}
+
+// Redrive is like [Source.Redrive], but also accepts a dead letter that came from one of formerNames.
+func (d *delivery) Redrive(ctx context.Context, m *queue.Message, queueURL string, formerNames []string) error {
+	return d.source.redrive(ctx, m, queueURL, formerNames)
+}
+
+// movedFrom returns the name of the queue from which SQS moved this message, or "" if SQS does not report one.
+func (d *delivery) movedFrom() string {
+	arn := d.systemAttributes[string(types.MessageSystemAttributeNameDeadLetterQueueSourceArn)]
+	return arn[strings.LastIndexByte(arn, ':')+1:]
+}
+
+// sourceAttribute returns the name of the queue whose worker last dead-lettered this message, or "". It ignores the
+// attributes in an SNS envelope, because a worker never writes there.
+func (d *delivery) sourceAttribute() string {
+	var m queue.Message
+	for name, value := range d.attributes {
+		m.Attributes = append(m.Attributes, toQueueAttribute(name, value))
+	}
+	metadata, _ := deadletter.Read(&m) // A malformed attribute does not prevent the others from being read.
+	return metadata.Source
+}
