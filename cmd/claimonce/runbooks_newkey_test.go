@@ -119,7 +119,8 @@ func (d *newKeyDrill) followGuide(cents int) {
 		d.addEntry("return:w-17", -booked)
 	}
 	d.submit(drillKey+"-v2", "w-17-v2", cents, nil) // 6 and 7
-	d.wantText("inspect -o refund -t acme "+drillKey+"-v2", "  completed\n")
+
+	d.wantText("inspect -o refund -t acme "+drillKey+"-v2", "  completed\n") // 8
 }
 
 func (d *newKeyDrill) endOldOperation() {
