@@ -235,6 +235,16 @@ func (d *restoreDrill) followGuide() {
 	if !slices.Equal(codes, want) {
 		d.t.Errorf("got the exit codes %v, want %v:\n%s", codes, want, d.log.String())
 	}
+	d.wantNothingLeftToImport(paid[len(paid)-2], failed[0])
+}
+
+// wantNothingLeftToImport previews each import once more, as part 6 instructs.
+func (d *restoreDrill) wantNothingLeftToImport(imports ...string) {
+	d.t.Helper()
+	for _, line := range imports {
+		_, preview := d.shell(strings.Replace(line, " --yes", "", 1))
+		wantTexts(d.t, preview, ": 0 without a record", " 0 unfinished, 0 unreadable")
+	}
 }
 
 // resolvePartiallyPaid books the missing step of each partially paid key manually and adds the key to paid.txt. It
