@@ -13,10 +13,11 @@
 //
 // # Order and retries
 //
-// Records with the same Kafka key run one at a time and in order. Records with different keys run in parallel, even
-// within a partition. A record that is waiting for a retry stays in memory and blocks only records with the same key.
-// Its backoff is capped at 12 hours and survives restarts and rebalances. Use [Config].Order and [Config].Retry to
-// change this behavior.
+// Within a partition, records with the same Kafka key run one at a time and in order, and records with different keys
+// run in parallel. A record that is waiting for a retry stays in memory and blocks only records with the same key. Its
+// backoff is capped at 12 hours and usually survives restarts and rebalances. A rebalance loses it after
+// dedupe.Unavailable or if the handler is still running, and can lengthen it if very many records are waiting. Use
+// [Config].Order and [Config].Retry to change this behavior.
 //
 // # Offsets and rebalances
 //
@@ -51,7 +52,7 @@
 // looks like a new message and can run again once its idempotency key has expired.
 //
 // If a record is too large for the dead-letter topic, the source writes a stub instead: a dead letter that omits the
-// value and can never run. It also writes a stub for a batch that is corrupt or that exceeds 64 MiB after decompression
-// ([kgo.MaxDecompressBatchBytes]). The stub's headers give the location of the original. Fetch the original before it
-// expires from its topic.
+// value and can never run. It also writes a stub for a batch that has a valid checksum but is corrupt or exceeds 64 MiB
+// after decompression ([kgo.MaxDecompressBatchBytes]). The stub's headers give the location of the original. Fetch the
+// original before it expires from its topic.
 package kafka

@@ -35,7 +35,8 @@ type Envelope int
 // become the attributes. Its Timestamp is used as the send time if it is earlier than the SQS timestamp.
 //
 // If the idempotency key comes from an attribute, you can turn raw message delivery on or off at any time. Otherwise it
-// must be off. The SNS signature is not verified, so use the queue's access policy to restrict who can send.
+// must be off. While it is on, SNS discards messages that have more than ten attributes. The SNS signature is not
+// verified, so use the queue's access policy to restrict who can send.
 //
 // https://docs.aws.amazon.com/sns/latest/dg/sns-message-and-json-formats.html#http-notification-json
 const SNS Envelope = 1

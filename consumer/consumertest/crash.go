@@ -33,7 +33,7 @@ import (
 // kinds of mistakes require extra setup:
 //
 //   - Two side effects in one step. Use an httptest server, or have each fake check ctx.Err() before it acts and return
-//     any error.
+//     any error. That check works only on the step's own context, not on a derived one such as a timeout.
 //   - A misclassified error, such as a timeout wrapped in dedupe.NotCommitted. Make your fake fail after it has paid.
 //   - A wrong key or tenant. Send a duplicate, a separate order with identical details, and another customer's order
 //     with the same key.
@@ -43,6 +43,7 @@ import (
 //   - Any way in which the provider differs from your fake, such as a wrong keyTTL or maxLatency.
 //   - What your client returns while the provider is down. Test that against a closed httptest server: a refused
 //     connection counts as a possible payment, unless you pass it to provider.Error.
+//   - A bug that needs a crash between two side effects outside steps, as in a consumer.Job.
 //   - A bug that appears only with two crashes, two workers, a deploy or a lost record.
 //   - A payment request that uses provider.ReadOnly or an unrelated context, which allows your HTTP client to retry it.
 //   - Code that relies on deferred calls or in-memory state. Crashes are simulated with [runtime.Goexit], so deferred

@@ -13,8 +13,9 @@
 // tutorial.
 //
 // Pass the same consumer.Config that your program uses. The test worker does not call the config's Source, Store,
-// Logger, TenantLimiter, Dedupe.Sender or Dedupe.Results, so they may be nil or point at production. It does remove the
-// source's envelope, such as sqs.SNS, from each message.
+// Logger, TenantLimiter, Dedupe.Sender or Dedupe.Results, so they may be nil or point at production. It does call
+// Dedupe.Observe, so don't point that at your real audit trail. It also removes the source's envelope, such as sqs.SNS,
+// from each message.
 //
 // Retries and lookups run without delay. The clock is real, so your fake provider can be an httptest server. A handler
 // that uses postgres.Tx or dynamo.Tx needs a test database and [Worker].UseConfiguredStore. To test with a real queue,

@@ -24,7 +24,8 @@ type Config struct {
 	// MaxLookups is the number of times an unknown outcome is looked up before the reconciler reports [KindGivenUp] and
 	// leaves it to an operator. Increase it if your provider's search can have long outages.
 	//
-	// The CLI and the console cannot see this setting, so they assume the default.
+	// The CLI and the console cannot see this setting, so they assume the default. A lookup made during a retry of
+	// dedupe.Do or of an HTTP request also uses the default, both for this setting and for LookupTimeout.
 	//
 	// The default is 30. With backoff, that many lookups take about a day.
 	MaxLookups int

@@ -13,7 +13,7 @@ import (
 // concurrent use.
 //
 // One corrupt entry must not hide the others. HistoryByHash and Decisions return an [EventDropped] entry in its place,
-// so that an operator sees the gap. Outcomes leaves it out.
+// so that the caller can show the gap. Outcomes leaves it out.
 type Reader interface {
 	// HistoryByHash returns the entries for the operation whose key has the given [dedupe.Key.Hash].
 	HistoryByHash(ctx context.Context, tenant, operation, hash string) ([]Entry, error)

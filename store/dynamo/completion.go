@@ -13,8 +13,10 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Tx adds your writes to the transaction that marks the operation as completed. Call it from the handler, as many times
-// as you need. If the handler returns an error, none of the writes are applied.
+// Tx adds your writes to the transaction that marks the operation as completed. Call it from the handler, once or
+// several times, and don't modify the writes afterward. There can be 99 writes in all, with at most one per item. Tx
+// doesn't check these limits, so check them before you pay. If the handler returns an error, none of the writes are
+// applied.
 //
 //	err := dynamo.Tx(op, types.TransactWriteItem{Update: addToBalance})
 //

@@ -19,11 +19,14 @@
 // # What is retried
 //
 // The [Transport] retries after network errors, timeouts, truncated responses, statuses 408, 425, 429, 500, 502, 503
-// and 504, and any 4xx that indicates that the key is in use. Between attempts, it waits for Retry-After plus a backoff
-// with jitter. It follows 307 and 308 redirects only to the same scheme and host.
+// and 504, a 4xx with Retry-After, and a 409 with the error code that idemhttp, Stripe, Connect or Twirp uses for a key
+// in use. Another server's 409 may be returned while the first request is still running. Between attempts, the
+// Transport waits for Retry-After plus a backoff with jitter. It follows 307 and 308 redirects only to the same scheme
+// and host.
 //
-// If an attempt may have been executed and no later attempt reveals the outcome, the Transport returns an
-// [UnknownError]. Otherwise it returns the last response, regardless of its status.
+// If an attempt may have been executed and no later attempt reveals the outcome, or if the client follows a redirect
+// that changes the method, scheme or host (such as a 303 after a POST), the Transport returns an [UnknownError].
+// Otherwise it returns the last response, regardless of its status.
 //
 // Requests without a key are not retried. The Transport never generates a key, because a generated key would not
 // survive a restart.

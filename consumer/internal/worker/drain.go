@@ -93,7 +93,8 @@ func (w *Worker) drain(forHandlers, forSettling time.Duration) {
 		return
 	}
 	// The remaining runs are ignoring cancellation or still recording their outcomes. Abandon their messages: stop
-	// extending them without acking or nacking, so that the broker redelivers them.
+	// extending them without acking or nacking. The SQS source requeues or dead-letters them when it closes, and Kafka
+	// redelivers them.
 	var left [][]any
 	w.withLock(func() { left = w.abandonRunningLocked() })
 	close(w.abandon)

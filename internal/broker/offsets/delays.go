@@ -35,7 +35,8 @@ func (ds RecordDelays) DueAt(offset int64, earliest time.Time) time.Time {
 }
 
 // encode encodes the delays in at most limit characters. If they don't fit, it merges neighboring delays and uses the
-// latest of their due times: retrying late is harmless, but retrying early would use up a message's attempts too fast.
+// latest of their due times: retrying late only delays a message, but retrying early would use up its attempts too
+// fast.
 func (ds RecordDelays) encode(topic [16]byte, base int64, limit int) string {
 	ds = slices.SortedFunc(slices.Values(ds), func(a, b delayedRange) int { return cmp.Compare(a.first, b.first) })
 	for share := 1; share < 2*len(ds); share *= 2 {
