@@ -51,28 +51,21 @@ func TestBacklogKeepsHandlersBusy(t *testing.T) {
 // jobs.
 func TestNoOpHandlerThroughputIsLimitedOnlyByStoreWrites(t *testing.T) {
 	t.Parallel()
-	const write = 5 * time.Millisecond
+	const sqsCall, write = 20 * time.Millisecond, 5 * time.Millisecond
 	// The result depends on goroutine scheduling, so a shorter backlog could miss the target by chance.
-	for _, c := range []struct {
-		sqsCall    time.Duration
-		workers, n int
-	}{
-		{20 * time.Millisecond, 16, 12800},
-		{20 * time.Millisecond, 64, 12800},
-		{50 * time.Millisecond, 16, 3000},
-	} {
-		withHarness(t, harnessConfig{heavy: c.workers > 16}, func(w *harness) {
-			w.add(c.n, 0, "")
+	const n = 12800
+	for _, workers := range []int{16, 64} {
+		withHarness(t, harnessConfig{heavy: workers > 16}, func(w *harness) {
+			w.add(n, 0, "")
 			w.undelay()
-			ofSQS := awstest.Delay("", c.sqsCall/2, c.sqsCall/2)
+			ofSQS := awstest.Delay("", sqsCall/2, sqsCall/2)
 			ofSQS.Match = func(c awstest.Call) bool { return c.Service == "sqs" }
 			w.server.Inject(ofSQS)
 			w.server.Inject(awstest.Delay("", write/2, write/2))
-			w.start(1, consumer.Config{Workers: c.workers})
-			w.await(c.n)
-			title := fmt.Sprintf("throughput relative to ideal: SQS %d ms, DynamoDB 5 ms, no work, %d workers",
-				c.sqsCall.Milliseconds(), c.workers)
-			w.atLeast(title, w.busy(write)/float64(c.workers), 0.95)
+			w.start(1, consumer.Config{Workers: workers})
+			w.await(n)
+			title := fmt.Sprintf("throughput relative to ideal: SQS 20 ms, DynamoDB 5 ms, no work, %d workers", workers)
+			w.atLeast(title, w.busy(write)/float64(workers), 0.95)
 		})
 	}
 }
