@@ -198,6 +198,20 @@ func TestOwnCommitIsNotRepeatedBecauseOfMessageInFailedTx(t *testing.T) {
 	})
 }
 
+func TestOwnCommitIsNotRepeatedBecauseOfMessageInAnotherFailedTx(t *testing.T) {
+	t.Parallel()
+	forEachFailure(t, func(x *outboxFixture, fail func() error) {
+		for range 2 {
+			x.attempt(store.StateUnknown, func(c handlerCalls) error {
+				_ = c.book(func(func(string)) error { c.send("payouts"); return errSoldOut })
+				_ = c.book(func(exec func(string)) error { exec("COMMIT"); return fail() })
+				return nil
+			})
+		}
+		x.wantEffects(1, "")
+	})
+}
+
 // The guide forbids a function to roll back by itself, but that is a common leftover and does no harm.
 func TestHandlerCanRetryOrDeclineAfterItsOwnRollback(t *testing.T) {
 	t.Parallel()
