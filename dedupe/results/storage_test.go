@@ -366,24 +366,36 @@ func TestReplayPolicies(t *testing.T) {
 	}
 }
 
-// An HTTP route stores its error response with the failure. A retry of a declined purchase must not get the goods.
-func TestResultOfFailedOperationIsNotRegenerated(t *testing.T) {
+// However the handler reports a declined purchase, its retry must not get the goods.
+func TestResultOfDeclinedPurchaseIsNotRegenerated(t *testing.T) {
 	t.Parallel()
 	goods := func(context.Context, dedupe.Key) (dedupe.Result, error) {
 		return dedupe.Result{Status: 201, Body: []byte("a fresh link")}, nil
 	}
-	for name, set := range map[string]func(*dedupe.Operation){
-		"Replay": replay(store.ReplayRegenerated), "ValidUntil": validFor(-time.Hour),
+	declined := dedupe.Permanent(errors.New("declined"))
+	for how, decline := range map[string]dedupetest.Handler{
+		"a failure": func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			return dedupe.Result{Status: 402}, declined
+		},
+		"an error status": func(context.Context, *dedupe.Operation) (dedupe.Result, error) {
+			return dedupe.Result{Status: 402}, nil
+		},
+		"a declined step": func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+			_, _ = dedupe.Step(ctx, op, "charge", func(context.Context, string) (string, error) { return "", declined })
+			return dedupe.Result{}, nil
+		},
 	} {
-		cfg := dedupe.Config{Results: newResultStorage(t, results.Config{Regenerate: goods})}
-		client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), cfg)
-		run := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation,
-			func(_ context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-				set(op)
-				return dedupe.Result{Status: 402}, dedupe.Permanent(errors.New("declined"))
-			})
-		if got := replayedResult(t, client, run.Record); got.Status != 402 || len(got.Body) > 0 {
-			t.Errorf("%s: got status %d and body %q, want 402 without a body", name, got.Status, got.Body)
+		for _, set := range []func(*dedupe.Operation){replay(store.ReplayRegenerated), validFor(-time.Hour)} {
+			cfg := dedupe.Config{Results: newResultStorage(t, results.Config{Regenerate: goods})}
+			client := newClient(t, newMapStore(), dedupe.AtLeastOnce(), cfg)
+			run := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation,
+				func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
+					set(op)
+					return decline(ctx, op)
+				})
+			if got := replayedResult(t, client, run.Record); got.Status == 201 || len(got.Body) > 0 {
+				t.Errorf("%s: got status %d and body %q, want no goods", how, got.Status, got.Body)
+			}
 		}
 	}
 }
