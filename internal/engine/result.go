@@ -330,9 +330,9 @@ func (op *Operation) OnTxRejected(f func(err error) error) {
 // mapTxRejection converts a transaction rejection into a handler error. It never returns nil, because nothing was
 // committed and the operation must not be considered complete.
 func mapTxRejection(err error, onRejected func(error) error) (out error) {
-	// Neither ErrAborted (a deadlock, for example) nor ErrMisconfigured (a missing table or permission) means that this
-	// operation's writes are invalid, so do not let the callback make them permanent.
-	if onRejected == nil || IsAnyError(err, store.ErrAborted, store.ErrMisconfigured) {
+	// ErrAborted (a deadlock, for example) does not mean that the handler's writes are invalid, so do not let the
+	// callback make it permanent.
+	if onRejected == nil || errors.Is(err, store.ErrAborted) {
 		return err
 	}
 	if panicErr := safecall.RunInGoroutine(func() {
@@ -340,5 +340,15 @@ func mapTxRejection(err error, onRejected func(error) error) (out error) {
 	}); panicErr != nil {
 		return errors.Join(err, panicErr)
 	}
+	// A missing table or permission affects every operation, and each can succeed once that is fixed.
+	if _, ok := errors.AsType[*misconfiguredTxError](err); ok && (IsPermanent(out) || findGiveUpError(out) != nil) {
+		return err
+	}
 	return cmp.Or(out, err)
 }
+
+// A misconfiguredTxError is the rejection of a transaction that lacks a table or a permission. It does not cover
+// malformed writes, because those can be caused by one request's data.
+type misconfiguredTxError struct{ error }
+
+func (e *misconfiguredTxError) Unwrap() error { return e.error }

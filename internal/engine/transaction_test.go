@@ -329,21 +329,29 @@ func TestOnRejectedCanFailOperationPermanently(t *testing.T) {
 }
 
 // Otherwise one bad deploy would fail every operation for good, and a redrive would not help.
-func TestMisconfiguredTxIsNotPassedToOnRejected(t *testing.T) {
+func TestOnRejectedCannotFailOperationForAMissingPermission(t *testing.T) {
 	t.Parallel()
-	for name, err := range map[string]error{
-		"a missing permission": store.ErrMisconfigured,
-		"a malformed write":    errors.Join(store.ErrRejected, store.ErrMisconfigured),
+	giveUp := func(err error) error { return dedupe.GiveUp(dedupe.NotCommitted(err), nil) }
+	malformed := errors.Join(store.ErrRejected, store.ErrMisconfigured)
+	for name, c := range map[string]struct {
+		err        error
+		onRejected func(error) error
+		want       store.State
+	}{
+		"Permanent":                      {store.ErrMisconfigured, dedupe.Permanent, store.StateRetryable},
+		"GiveUp":                         {store.ErrMisconfigured, giveUp, store.StateRetryable},
+		"Unknown still applies":          {store.ErrMisconfigured, dedupe.Unknown, store.StateUnknown},
+		"a malformed write can be final": {malformed, dedupe.Permanent, store.StateFailed},
 	} {
 		withAccountDB(t, func(t *testing.T, b *accountDB, client *dedupe.Client) {
-			b.misconfig = err
+			b.misconfig = c.err
 			s := dedupetest.RunHandler(t.Context(), claim(t, client, bodyA).Operation,
 				func(ctx context.Context, op *dedupe.Operation) (dedupe.Result, error) {
-					op.OnRejected(dedupe.Permanent)
+					op.OnRejected(c.onRejected)
 					return credit("cash")(ctx, op)
 				})
-			if s.State != store.StateRetryable {
-				t.Errorf("%s: got %v, want retryable", name, s.State)
+			if s.State != c.want {
+				t.Errorf("%s: got %v, want %v", name, s.State, c.want)
 			}
 		})
 	}
