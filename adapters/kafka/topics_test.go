@@ -221,7 +221,9 @@ func TestOldConsumersRetryIsDeadLetteredWithAWarning(t *testing.T) {
 				x.await("the record has run or is dead-lettered", time.Hour, func() bool {
 					return len(x.ran())+len(x.dead()) > 0
 				})
-				x.wantRanOnce(0)
+				if ran := x.ran(); len(ran) > 0 {
+					t.Fatalf("got runs %v, want none", ran)
+				}
 				for _, name := range []string{deadletter.AttributeDetail, deadletter.AttributeHistory} {
 					if got := header(x.dead()[0], name); !strings.Contains(got, "may have run it") {
 						t.Errorf("got %s %q, want a warning that the record may have run", name, got)
