@@ -231,8 +231,9 @@ func (s *Source) redrive(ctx context.Context, m *queue.Message, queueURL string,
 		return s.wrapError(what, err)
 	}
 	if origin := d.OtherOrigin(queueURL, formerNames); origin != "" {
-		return s.wrapError(what, fmt.Errorf("%w: the message came from the queue %.80q; send it there, "+
-			"or set sqsadmin.Queue.FormerNames if %s replaced that queue and uses the same provider",
+		return s.wrapError(what, fmt.Errorf("%w: the message came from the queue %.80q; "+
+			"send it there if a worker still reads it, or set sqsadmin.Queue.FormerNames if %s replaced that queue "+
+			"and either uses the same provider or took over in a handover",
 			queue.ErrMisconfigured, origin, queueNameOf(queueURL)))
 	}
 	if err := s.checkStillHeld(ctx, m, d); err != nil {
