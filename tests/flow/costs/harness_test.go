@@ -108,11 +108,11 @@ func (h *harness) makeQueue(name string, attributes map[string]string) string {
 type handler func(context.Context, *dedupe.Operation) (string, error)
 
 // do runs fn as an operation. The key is fixed, so later calls are duplicates or retries of the first.
-func (h *harness) do(amount int, fn handler) error {
+func (h *harness) do(amount int, fn handler, opts ...dedupe.Option) error {
 	h.t.Helper()
 	key := dedupe.Key{Tenant: "acme", Operation: "refund", ID: "01JH0000000000000000000000"}
 	_, err := dedupe.Do(h.t.Context(), h.client, key, fmt.Appendf(nil, `{"amount":%d}`, amount), h.recovery, fn,
-		dedupe.Labels(h.labels))
+		append(opts, dedupe.Labels(h.labels))...)
 	return err
 }
 

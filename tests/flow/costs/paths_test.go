@@ -73,23 +73,31 @@ func paths() []path {
 		},
 		{
 			"operation with three messages to a standard queue", nil,
-			func(h *harness) { _ = h.do(1, sends(h.standard)) },
+			func(h *harness) { _ = h.do(1, sends(h.standard), fromQueue) },
 			cost{requests: 3, write: 3, sqs: 1},
 		},
 		{
+			"the same if no queue message requested it, so that it is indexed for a relay", nil,
+			func(h *harness) { _ = h.do(1, sends(h.standard)) },
+			cost{requests: 3, write: 7, index: 2, sqs: 1},
+		},
+		{
 			"operation with three messages to one FIFO message group", nil,
-			func(h *harness) { _ = h.do(1, sends(h.fifo)) },
+			func(h *harness) { _ = h.do(1, sends(h.fifo), fromQueue) },
 			cost{requests: 3, write: 3, sqs: 3},
 		},
 		{"operation with a result of 10 KiB", nil, runs(large), cost{requests: 2, write: 12}},
 		{"duplicate of that operation, reading its result", runs(large), runs(large), cost{requests: 1, write: 11}},
 		{
 			"operation with a result of 10 KiB that sends a message", nil,
-			func(h *harness) { _ = h.do(1, largeAndSends(h.standard)) },
+			func(h *harness) { _ = h.do(1, largeAndSends(h.standard), fromQueue) },
 			cost{requests: 3, write: 23, sqs: 1},
 		},
 	}
 }
+
+// fromQueue makes Do act like a worker, which leaves unsent outbox messages to a redelivery.
+var fromQueue = dedupe.MessageID("m-1")
 
 func runs(fn handler) func(*harness) { return func(h *harness) { _ = h.do(1, fn) } }
 
