@@ -18,6 +18,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -228,6 +229,8 @@ type system struct {
 	relay   *outbox.Relay
 	entries map[string]func() (succeeded, failed bool)
 	current *trial
+
+	sendMu sync.Mutex // A retry sends its messages in parallel.
 }
 
 var entries = []string{"worker", "Do", "JSON", "Once"}
@@ -239,7 +242,8 @@ func newSystem(t *testing.T, recovery dedupe.Recovery) *system {
 	records := postgres.New(s.pool)
 	cfg := dedupe.Config{Sender: outbox.SendFunc(s.deliver), Logger: slog.New(slog.DiscardHandler)}
 	s.client = must(dedupe.NewClient(records, cfg))
-	s.relay = must(outbox.NewRelay(dedupetest.WithRelayInterval(s.client, time.Nanosecond), "Do", "JSON", "Once"))
+	// A relay skips messages that are newer than its interval, so a negative interval makes all of them due at once.
+	s.relay = must(outbox.NewRelay(dedupetest.WithRelayInterval(s.client, -time.Minute), "Do", "JSON", "Once"))
 	handle := func(ctx context.Context, op *dedupe.Operation, _ any) (string, error) {
 		return s.current.handle(ctx, op)
 	}
@@ -292,6 +296,8 @@ func (source) Settle(context.Context, *queue.Message, queue.Settlement) (bool, e
 }
 
 func (s *system) deliver(_ context.Context, batch store.OutboxBatch) error {
+	s.sendMu.Lock()
+	defer s.sendMu.Unlock()
 	c := s.current
 	if c.fault != noFault && !c.senderFailed {
 		c.senderFailed = true
@@ -313,7 +319,6 @@ func (s *system) run(t *testing.T, c *trial) (broken []string) {
 			break // A duplicate would hide a success that was reported before the messages were sent.
 		}
 		if c.senderFailed && c.fault == callerLeaves {
-			time.Sleep(time.Millisecond) // the resolution of a record's times
 			if err := s.relay.RunOnce(t.Context()); err != nil {
 				t.Fatal(err)
 			}
