@@ -4,7 +4,7 @@
 
 OWN=github.com/claimonce/claimonce
 AWS_SDK='github.com/aws/(aws-sdk-go-v2|smithy-go)'
-FRANZ_GO='github.com/twmb/franz-go/pkg/(kadm|kbin|kerr|kgo|kmsg|kversion|sasl)'
+FRANZ_GO='github.com/twmb/franz-go/pkg/(internal|kadm|kbin|kerr|kgo|kmsg|kversion|sasl)'
 FRANZ_GO+='|github.com/(klauspost/compress|pierrec/lz4/v4)'
 FAKE_KAFKA=github.com/twmb/franz-go/pkg/kfake
 
