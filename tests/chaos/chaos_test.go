@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -27,5 +28,20 @@ func TestVerdictWaitsForAnUnknownOutcomeInAnyShard(t *testing.T) {
 				t.Errorf("key %s: attention index is empty after error %v, want one record", id, err)
 			}
 		})
+	}
+}
+
+func TestRunFailsIfAWorkerCrashesOrWorkIsLeft(t *testing.T) {
+	t.Parallel()
+	if err := (runResult{}).checkGuarantees(); err != nil {
+		t.Errorf("a run without violations failed: %v", err)
+	}
+	for want, r := range map[string]runResult{
+		"signal: hangup": {Crashes: []string{"signal: hangup"}},
+		"not drained":    {DrainErr: errors.New("not drained")},
+	} {
+		if err := r.checkGuarantees(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("error is %v, want it to contain %q", err, want)
+		}
 	}
 }

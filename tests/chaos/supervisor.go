@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -26,6 +27,7 @@ type workerSupervisor struct {
 	dir             string
 	env             []string
 	reports         *workerReports
+	stderr          io.Writer
 	useCallHandlers bool // Two thirds of the workers use only consumer.Call handlers, as in a rolling deploy.
 
 	mu        sync.Mutex
@@ -33,7 +35,8 @@ type workerSupervisor struct {
 	closed    bool
 	reaped    sync.WaitGroup
 
-	kills, pauses, stops, crashes int
+	kills, pauses, stops int
+	crashes              []string // the exit status of each worker that exited by itself or panicked
 }
 
 type workerProcess struct {
@@ -54,8 +57,7 @@ func (s *workerSupervisor) startWorker(slot int) error {
 		return nil
 	}
 	p := &workerProcess{slot: slot, source: []string{overSQS, overKafka}[slot%2]}
-	path := filepath.Join(s.dir, fmt.Sprintf("worker%d.log", slot))
-	log, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600) //nolint:gosec // the test's own directory
+	log, err := os.OpenFile(s.logPath(slot), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
@@ -83,16 +85,22 @@ func (s *workerSupervisor) startWorker(slot int) error {
 	return nil
 }
 
+// logPath returns the file to which all of a slot's processes append their standard error.
+func (s *workerSupervisor) logPath(slot int) string {
+	return filepath.Join(s.dir, fmt.Sprintf("worker%d.log", slot))
+}
+
 // watchAndRestart reads a process's output until it exits, and then replaces it.
 func (s *workerSupervisor) watchAndRestart(p *workerProcess) {
 	defer s.reaped.Done()
 	for lines := bufio.NewScanner(p.child.Stdout); lines.Scan(); {
 		s.reports.parseLine(lines.Text())
 	}
-	_ = p.child.Wait()
+	<-p.child.Done()
 	s.mu.Lock()
-	if !p.exiting {
-		s.crashes++ // Often caused by a server not responding at startup; see the worker's log.
+	// A worker must outlast every outage, even at startup, and must not panic during its shutdown either.
+	if !p.exiting || p.child.Panicked() {
+		s.recordCrash(p)
 	}
 	over := s.closed
 	s.mu.Unlock()
@@ -101,8 +109,16 @@ func (s *workerSupervisor) watchAndRestart(p *workerProcess) {
 	}
 	sleep(200 * time.Millisecond)
 	if err := s.startWorker(p.slot); err != nil {
-		fmt.Fprintln(os.Stderr, "chaos: starting a worker:", err)
+		fmt.Fprintln(s.stderr, "chaos: starting a worker:", err)
 	}
+}
+
+// recordCrash notes the worker's exit status, and prints the end of its log because the logs are deleted after the run.
+func (s *workerSupervisor) recordCrash(p *workerProcess) {
+	status := p.child.ExitStatus()
+	s.crashes = append(s.crashes, status)
+	fmt.Fprintf(s.stderr, "chaos: %s worker %d crashed (%s); its log ends with:\n%s\n",
+		p.source, p.child.PID(), status, subprocess.LogTail(s.logPath(p.slot)))
 }
 
 // disrupt kills, pauses or gracefully stops random workers until ctx is done.

@@ -110,9 +110,32 @@ func (p *Process) Kill() {
 	<-p.Done()
 }
 
+// ExitStatus waits for the child to exit and describes how it ended, as in "exit status 1" or "signal: killed".
+func (p *Process) ExitStatus() string {
+	<-p.Done()
+	return p.cmd.ProcessState.String()
+}
+
+// Panicked waits for the child to exit and reports whether its exit status was 2. A Go program exits with that status
+// after a panic, a fatal runtime error, SIGABRT or SIGQUIT.
+func (p *Process) Panicked() bool {
+	<-p.Done()
+	return p.cmd.ProcessState.ExitCode() == 2
+}
+
 // WasKilled waits for the child to exit and reports whether it was terminated by SIGKILL.
 func (p *Process) WasKilled() bool {
 	<-p.Done()
 	status, ok := p.cmd.ProcessState.Sys().(syscall.WaitStatus)
 	return ok && status.Signaled() && status.Signal() == syscall.SIGKILL
+}
+
+// LogTail returns the end of a child's log file for use in a failure message, or the reason why it cannot be read.
+func LogTail(path string) string {
+	const size = 256 << 10        // A fatal error is followed by the stacks of all goroutines.
+	log, err := os.ReadFile(path) //nolint:gosec // the test's own file
+	if err != nil {
+		return err.Error()
+	}
+	return string(log[max(len(log)-size, 0):])
 }

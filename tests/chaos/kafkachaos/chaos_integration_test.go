@@ -81,9 +81,18 @@ type chaosTest struct {
 	env      []string
 	client   *kgo.Client
 	bank     *bank
-	members  []*subprocess.Process
+	members  []*member // excludes those that were killed or told to stop
+	started  []*member
 	sent     int
 	rng      *mathrand.Rand
+}
+
+// A member is a worker process in the consumer group.
+type member struct {
+	*subprocess.Process
+
+	logPath string
+	exiting bool // the test has sent SIGTERM or SIGKILL
 }
 
 func TestChaos(t *testing.T) {
@@ -92,6 +101,7 @@ func TestChaos(t *testing.T) {
 		t.Run(protocol, func(t *testing.T) {
 			t.Parallel()
 			s := newChaosTest(t, protocol)
+			defer s.checkExits() // A crash may be the reason for another failure, so this runs after Fatal too.
 			s.join()
 			s.join()
 			for end := time.Now().Add(testDuration); time.Now().Before(end); {
@@ -189,14 +199,35 @@ func (ct *chaosTest) join() {
 		ct.t.Fatal(err)
 	}
 	cmd.Stdout, cmd.Stderr = log, log
-	ct.members = append(ct.members, subprocess.StartInTest(ct.t, cmd))
+	m := &member{Process: subprocess.StartInTest(ct.t, cmd), logPath: log.Name()}
+	m.Done() // Reap the process as soon as it exits, so that a later signal cannot appear to be the cause.
+	ct.members = append(ct.members, m)
+	ct.started = append(ct.started, m)
 }
 
-func (ct *chaosTest) signal(p *subprocess.Process, sig syscall.Signal) {
+// checkExits fails the test for each member that has exited by itself, or has panicked while shutting down.
+func (ct *chaosTest) checkExits() {
+	ct.t.Helper()
+	for _, m := range ct.started {
+		select {
+		case <-m.Done():
+		default:
+			continue
+		}
+		if !m.exiting || m.Panicked() {
+			ct.t.Errorf("member %d crashed (%s); its log ends with:\n%s",
+				m.PID(), m.ExitStatus(), subprocess.LogTail(m.logPath))
+		}
+	}
+}
+
+func (ct *chaosTest) signal(p *member, sig syscall.Signal) {
 	ct.t.Helper()
 	if err := p.Signal(sig); err != nil {
 		ct.t.Errorf("%v: %v", sig, err)
+		return
 	}
+	p.exiting = sig != syscall.SIGSTOP
 }
 
 // disruptGroup may stop, kill or pause a random member, and may then start new members.
