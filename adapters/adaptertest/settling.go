@@ -232,6 +232,10 @@ func testStaleDeliveryNotHeld(t *caseRunner) {
 	old := w.receiveOne()
 	current := other.receiveOne() // blocks until the visibility timeout expires
 	taken := time.Now()
+	if !t.harness.FakeTime {
+		// The first worker measures the timeout from when its response arrived, so it may not have seen it expire yet.
+		sleep(t.harness.Resolution)
+	}
 	t.wantNotHeld("extend", w.extend(old))
 	t.wantNotHeld("nack", w.Nack(t.ctx, old, 0))
 	// A broker may either honor or silently ignore an ack for a stale delivery.

@@ -37,7 +37,7 @@ func newServerHarness(t *testing.T) *harness {
 	name := accounttest.UniqueName("t-")
 	h.dead = h.makeQueue(name+"-dead", map[string]string{"MessageRetentionPeriod": "1209600"})
 	h.queue = h.makeQueue(name, map[string]string{
-		"VisibilityTimeout": fmt.Sprint(serverVisibility.Seconds()), "RedrivePolicy": h.policy(h.dead, 1000),
+		"VisibilityTimeout": fmt.Sprint(queueVisibility(t).Seconds()), "RedrivePolicy": h.policy(h.dead, 1000),
 	})
 	return h
 }
@@ -180,7 +180,7 @@ func TestServerContract(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	harness := contractHarness(t, func() *sqs.Client { return serverClient(t) },
-		shortPolls, false, contractVisibility(t))
+		shortPolls, false, queueVisibility(t))
 	harness.KnownFailures = knownFailures(t, false)
 	adaptertest.Run(t, harness)
 }
@@ -189,14 +189,14 @@ func TestServerContractFIFO(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
 	harness := contractHarness(t, func() *sqs.Client { return serverClient(t) },
-		shortPolls, true, contractVisibility(t))
+		shortPolls, true, queueVisibility(t))
 	harness.KnownFailures = knownFailures(t, true)
 	adaptertest.Run(t, harness)
 }
 
-// contractVisibility returns the visibility timeout for the contract tests. It is doubled on moto, where calls can be
-// blocked by long polls, so an extension may arrive late.
-func contractVisibility(t *testing.T) time.Duration {
+// queueVisibility returns the visibility timeout for a test's queue. It is doubled on moto, where calls can be blocked
+// by long polls, so an extension may arrive late.
+func queueVisibility(t *testing.T) time.Duration {
 	t.Helper()
 	if accounttest.Enabled() {
 		return 5 * serverVisibility // Some tests make dozens of round trips while they hold a message.
