@@ -5,6 +5,7 @@ package main
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/stdext/backoff"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
@@ -28,13 +30,14 @@ const (
 	accountKey    = "made-up"
 	accountRegion = "us-east-1"
 
-	accountLatency    = 30 * time.Millisecond
+	minOneWayDelay    = 5 * time.Millisecond
+	maxOneWayDelay    = 25 * time.Millisecond
 	accountIndexLag   = 300 * time.Millisecond
 	tableCreationTime = 6 * time.Second
 )
 
-// A simulatedAccount makes awstest more like AWS: it uses TLS, responds slowly, has lagging indexes and takes time to
-// create a table. The test fails if a call uses other credentials, or is not allowed by the policy in the README.
+// A simulatedAccount makes awstest more like AWS: it uses TLS, has latency with jitter, has lagging indexes and takes
+// time to create a table. The test fails if a call uses other credentials, or is not allowed by the README's policy.
 type simulatedAccount struct {
 	*harness
 
@@ -57,7 +60,7 @@ func newSimulatedAccount(t *testing.T) *simulatedAccount {
 		activeAt: map[string]time.Time{}, usage: map[string]awstest.Usage{}, problems: map[string]bool{},
 	}
 	a.server.SetReadLag(accountIndexLag)
-	a.server.Inject(awstest.Delay("", accountLatency/2, accountLatency/2))
+	a.server.Inject(awstest.Fault{Before: crossNetwork, After: crossNetwork})
 	front := httptest.NewUnstartedServer(a)
 	front.Config.ErrorLog = log.New(io.Discard, "", 0) // The suites abort many TLS handshakes.
 	front.StartTLS()
@@ -71,6 +74,12 @@ func newSimulatedAccount(t *testing.T) *simulatedAccount {
 	certificate := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: front.Certificate().Raw})
 	basetest.Must(t, os.WriteFile(a.caFile, certificate, 0o600))
 	return a
+}
+
+// crossNetwork delays a request or a response by a random time, which exposes tests that assume that all calls are
+// equally fast. The delay has an upper bound far below the suites' timeouts, so it cannot fail a correct library.
+func crossNetwork(ctx context.Context, _ awstest.Call) {
+	backoff.Sleep(ctx, minOneWayDelay+backoff.FullJitter(maxOneWayDelay-minOneWayDelay))
 }
 
 func readPolicy(t *testing.T) map[string]string {

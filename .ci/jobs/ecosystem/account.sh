@@ -1,4 +1,4 @@
-# Rehearses make verify-aws on awstest, with latency, index lag and only the documented permissions.
+# Rehearses make verify-aws on awstest, with latency, jitter, index lag and only the documented permissions.
 # shellcheck shell=bash
 
 ecosystem_account() {
