@@ -39,7 +39,8 @@ main() {
 
 complete() { [ -d "$1" ] && (cd "$1" && sha256sum --check --status "$LOCK" 2>/dev/null); }
 
-sums() { (cd "$1" && LC_ALL=C sha256sum -- *.jar); }
+# The shell sorts the names, so the locale must be set before it expands the pattern.
+sums() { (LC_ALL=C && cd "$1" && sha256sum -- *.jar); }
 
 fetch() { # FOLDER
   # Without --update-snapshots, Maven caches a failed download for a day.

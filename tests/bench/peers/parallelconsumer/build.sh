@@ -16,7 +16,7 @@ main() {
     # shellcheck disable=SC2064 # expand the path now, not when the trap runs
     trap "rm -rf '$jars'" EXIT
     fetch "$jars"
-    (cd "$jars" && LC_ALL=C sha256sum -- *.jar) >"$LOCK"
+    (LC_ALL=C && cd "$jars" && sha256sum -- *.jar) >"$LOCK" # The shell sorts the names, so it needs the locale.
     return
   fi
   fetch "$1.d"
