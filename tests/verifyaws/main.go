@@ -55,6 +55,11 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 		return err
 	}
 	s, d := opts.clients(cfg)
+	if isAWS(s.Options().BaseEndpoint) || isAWS(d.Options().BaseEndpoint) {
+		if err := checkProfileNotOverridden(); err != nil {
+			return err
+		}
+	}
 	printPlan(stdout, opts, s, d)
 	if !opts.yes && !askToProceed(ctx, stdin, stdout) {
 		return errors.New("nothing was created: answer yes or pass -yes to proceed")
@@ -85,7 +90,7 @@ type estimate struct {
 
 func (o options) estimate() estimate {
 	if o.library {
-		return estimate{tables: 7, queues: 400, usd: 0.10, duration: "about 10 minutes"}
+		return estimate{tables: 7, queues: 400, usd: 0.10, duration: "10 to 25 minutes"}
 	}
 	return estimate{tables: 1, queues: 80, usd: 0.01, duration: "a minute or two"}
 }
@@ -241,6 +246,23 @@ func (o options) awsConfig(ctx context.Context) (aws.Config, error) {
 			"for a local server, export AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test: %w", err)
 	}
 	return cfg, nil
+}
+
+// isAWS reports whether a client with the given base endpoint calls AWS, rather than an emulator.
+func isAWS(endpoint *string) bool { return endpoint == nil || awsclient.IsAWSEndpoint(*endpoint) }
+
+// checkProfileNotOverridden keeps the run out of an account that the user did not choose. The SDK prefers an exported
+// access key to AWS_PROFILE, and such a key is easily left over in a shell.
+func checkProfileNotOverridden() error {
+	env, err := config.NewEnvConfig()
+	if err != nil {
+		return fmt.Errorf("loading the AWS configuration: %w", err)
+	}
+	if env.SharedConfigProfile != "" && env.Credentials.HasKeys() {
+		return errors.New("AWS_ACCESS_KEY_ID would override AWS_PROFILE, and may belong to another account: " +
+			"unset one of them")
+	}
+	return nil
 }
 
 // maxTries is the maximum number of attempts per call. New accounts get throttled when they create many queues at once.

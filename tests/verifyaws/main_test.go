@@ -5,7 +5,10 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -280,5 +283,55 @@ func TestNothingIsCreatedWithoutConfirmation(t *testing.T) {
 		strings.NewReader("yes\n"), &bytes.Buffer{}, &bytes.Buffer{})
 	if err == nil || errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want an error for the missing -known file", err)
+	}
+}
+
+// runUntilPrompt runs the command with the given environment and declines its prompt, so that it calls no server. It
+// returns nil if the command got as far as the prompt.
+func runUntilPrompt(t *testing.T, env map[string]string, args ...string) error {
+	t.Helper()
+	basetest.SetIsolatedAWSEnv(t, env)
+	var out bytes.Buffer
+	err := run(t.Context(), append(args, "-region", "eu-west-1"), strings.NewReader("no\n"), &out, &out)
+	if strings.Contains(out.String(), "Continue?") {
+		return nil
+	}
+	return err
+}
+
+func writeTempFile(t *testing.T, text string) (path string) {
+	t.Helper()
+	path = filepath.Join(t.TempDir(), "file")
+	basetest.Must(t, os.WriteFile(path, []byte(text), 0o600))
+	return path
+}
+
+// This test is not parallel because it sets environment variables.
+func TestAccessKeyMustNotOverrideProfileOnAWS(t *testing.T) {
+	const emulator = "http://127.0.0.1:1"
+	profiles := writeTempFile(t, "[test-account]\naws_access_key_id = a\naws_secret_access_key = b\n")
+	profile := map[string]string{"AWS_PROFILE": "test-account", "AWS_SHARED_CREDENTIALS_FILE": profiles}
+	key := map[string]string{"AWS_ACCESS_KEY_ID": "other", "AWS_SECRET_ACCESS_KEY": "other"}
+	for _, c := range []struct {
+		name    string
+		env     []map[string]string
+		refused bool
+	}{
+		{"only a profile", []map[string]string{profile}, false},
+		{"only a key", []map[string]string{key}, false},
+		{"both", []map[string]string{profile, key}, true},
+		{"both on an emulator", []map[string]string{profile, key, {"AWS_ENDPOINT_URL": emulator}}, false},
+		{"both with only SQS emulated", []map[string]string{profile, key, {"AWS_ENDPOINT_URL_SQS": emulator}}, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			env := map[string]string{}
+			for _, part := range c.env {
+				maps.Copy(env, part)
+			}
+			err := runUntilPrompt(t, env)
+			if (err != nil) != c.refused || c.refused && !strings.Contains(err.Error(), "would override AWS_PROFILE") {
+				t.Errorf("got %v, want a refusal that names AWS_PROFILE: %v", err, c.refused)
+			}
+		})
 	}
 }
