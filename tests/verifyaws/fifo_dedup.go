@@ -82,7 +82,7 @@ func checkDedupByContent(ctx context.Context, w *awsEnv) error {
 			return err
 		}
 	}
-	ms, err := q.receiveSeveral(ctx, 2, 60)
+	ms, err := q.receiveAndDelete(ctx, 2)
 	if err != nil {
 		return err
 	}

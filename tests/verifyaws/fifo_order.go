@@ -33,13 +33,51 @@ func bodiesInGroup(ms []sqsMessage, name string) []string {
 	}))
 }
 
+// receiveAndDelete receives at least n messages, and deletes each batch before it polls again. SQS may return only part
+// of a group, and withholds the rest until that part is deleted.
+func (q *scratchQueue) receiveAndDelete(ctx context.Context, n int) ([]sqsMessage, error) {
+	var got []sqsMessage
+	for len(got) < n {
+		ms, err := q.poll(ctx, 10, 60, pollTime)
+		if err != nil {
+			return nil, err
+		}
+		if len(ms) == 0 {
+			return nil, factDisprovedf("only %d of %d messages arrived", len(got), n)
+		}
+		for _, m := range ms {
+			if err := q.delete(ctx, m); err != nil {
+				return nil, err
+			}
+		}
+		got = append(got, ms...)
+	}
+	return got, nil
+}
+
+// receiveUntilGroup polls until it has received part of the named group. It returns the messages of all groups.
+func (q *scratchQueue) receiveUntilGroup(ctx context.Context, name string) ([]sqsMessage, error) {
+	var got []sqsMessage
+	for len(bodiesInGroup(got, name)) == 0 {
+		ms, err := q.poll(ctx, 10, 60, pollTime)
+		if err != nil {
+			return nil, err
+		}
+		if len(ms) == 0 {
+			return nil, factDisprovedf("no message of group %s arrived within %d s", name, pollTime)
+		}
+		got = append(got, ms...)
+	}
+	return got, nil
+}
+
 // checkGroupOrder verifies that a group's messages are delivered in the order they were sent, even within one receive.
 func checkGroupOrder(ctx context.Context, w *awsEnv) error {
 	q, err := w.newFIFOWithTwoGroups(ctx, 5)
 	if err != nil {
 		return err
 	}
-	ms, err := q.receiveSeveral(ctx, 6, 60)
+	ms, err := q.receiveAndDelete(ctx, 6)
 	if err != nil {
 		return err
 	}
@@ -59,15 +97,15 @@ func checkInFlightBlocksGroup(ctx context.Context, w *awsEnv) error {
 	if err != nil {
 		return err
 	}
-	if got := messageBodies([]sqsMessage{head}); got[0] != "0" {
-		return factDisprovedf("the first message received was %v, want [0]", got)
-	}
-	other, err := q.receiveSeveral(ctx, 1, 60)
+	other, err := q.receiveOne(ctx, 60)
 	if err != nil {
 		return err
 	}
-	if got := messageBodies(other); got[0] != "b" {
-		return factDisprovedf("received %v while the head of its group was in flight", got)
+	if aws.ToString(head.Body) == "b" { // SQS may serve either group first.
+		head, other = other, head
+	}
+	if got := messageBodies([]sqsMessage{head, other}); !slices.Equal(got, []string{"0", "b"}) {
+		return factDisprovedf("received %v, want the head of each group", got)
 	}
 	if err := q.wantNoMessage(ctx, "while both groups are in flight", 2); err != nil {
 		return err
@@ -89,7 +127,7 @@ func checkOrderAfterNack(ctx context.Context, w *awsEnv) error {
 	if err != nil {
 		return err
 	}
-	ms, err := q.receiveSeveral(ctx, 4, 60)
+	ms, err := q.receiveUntilGroup(ctx, "a")
 	if err != nil {
 		return err
 	}
@@ -98,7 +136,7 @@ func checkOrderAfterNack(ctx context.Context, w *awsEnv) error {
 			return err
 		}
 	}
-	again, err := q.receiveSeveral(ctx, 4, 60)
+	again, err := q.receiveAndDelete(ctx, 4)
 	if err != nil {
 		return err
 	}
@@ -208,7 +246,7 @@ func checkFIFOAttributes(ctx context.Context, w *awsEnv) error {
 			return err
 		}
 	}
-	ms, err := q.receiveSeveral(ctx, count, 60)
+	ms, err := q.receiveAndDelete(ctx, count)
 	if err != nil {
 		return err
 	}
