@@ -124,7 +124,7 @@ func sqsFacts() []awsFact {
 		{id: "A96", name: "sends-ten", check: checkSendBatch},
 		{id: "A97", name: "batch-too-long", check: checkBatchPayloadLimit},
 		{id: "A98", name: "messages-are-counted", check: checkMessageCounts},
-		{id: "A142", noCheckReason: "if this is false, a redrive cannot tell which queue SQS moved a message from"},
+		{id: "A142", name: "moved-names-source", check: checkDLQReportsSourceQueue},
 	}
 }
 

@@ -161,6 +161,10 @@ func queueMutants() []mutant {
 			[]string{"moved-keeps-time"},
 		},
 		{
+			"a dead letter does not name its source queue", systemAttribute("DeadLetterQueueSourceArn", ""),
+			[]string{"moved-names-source"},
+		},
+		{
 			"a redrive does nothing",
 			breaker{
 				call: "StartMessageMoveTask", onRequest: func(in object) { in["SourceArn"] = "x" },

@@ -91,6 +91,30 @@ func checkDLQKeepsSentTimestamp(ctx context.Context, w *awsEnv) error {
 	return err
 }
 
+// checkDLQReportsSourceQueue verifies that a message that SQS has dead-lettered carries the ARN of its source queue.
+func checkDLQReportsSourceQueue(ctx context.Context, w *awsEnv) error {
+	q, dead, err := w.newQueueWithDLQ(ctx, w.newQueue)
+	if err != nil {
+		return err
+	}
+	attrs, err := q.attributes(ctx)
+	if err != nil {
+		return err
+	}
+	if _, err := q.send(ctx, "x"); err != nil {
+		return err
+	}
+	_, after, err := q.moveToDeadLetters(ctx, dead)
+	if err != nil {
+		return err
+	}
+	got := systemAttributeOf(after, types.MessageSystemAttributeNameDeadLetterQueueSourceArn)
+	if want := attrs["QueueArn"]; got != want {
+		return factDisprovedf("the dead letter has DeadLetterQueueSourceArn %q, want %s", got, want)
+	}
+	return nil
+}
+
 // redriveAndReceive redrives the dead-letter queue and returns the first message that arrives back in q.
 func (q *scratchQueue) redriveAndReceive(ctx context.Context, dead *scratchQueue) (sqsMessage, error) {
 	attrs, err := dead.attributes(ctx)
