@@ -17,8 +17,10 @@
 //
 // tests/verifyaws/README.md lists the permissions that the command needs.
 //
-// # Servers other than AWS
+// # Known differences
 //
 // The -known file lists the facts that are known not to hold on a server. Each line has an ID followed by the reason.
 // It is an error if a listed fact does hold, because that means the list is out of date.
+//
+// A fact is critical if its failure could pay twice or lose work. On AWS, the command rejects a file that lists one.
 package main

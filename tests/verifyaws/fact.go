@@ -19,6 +19,7 @@ type awsFact struct {
 	check         checkFunc
 	noCheckReason string // why the fact has no check
 	table         bool   // whether the check uses the run's table
+	critical      bool   // whether claimonce could pay twice or lose work if the fact is false
 }
 
 // A checkFunc returns nil if the fact holds, a [factDisprovedError] if it does not, and a [skipError] if the fact

@@ -55,16 +55,15 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 		return err
 	}
 	s, d := opts.clients(cfg)
-	if isAWS(s.Options().BaseEndpoint) || isAWS(d.Options().BaseEndpoint) {
-		if err := checkProfileNotOverridden(); err != nil {
-			return err
-		}
+	on := findServicesOnAWS(s, d)
+	checks := checklist{facts: allFacts(), expectedFailures: list}
+	if err := errors.Join(checkProfileNotOverridden(on), rejectCriticalExcuses(checks, on)); err != nil {
+		return err
 	}
 	printPlan(stdout, opts, s, d)
 	if !opts.yes && !askToProceed(ctx, stdin, stdout) {
 		return errors.New("nothing was created: answer yes or pass -yes to proceed")
 	}
-	checks := checklist{facts: allFacts(), expectedFailures: list}
 	if opts.library {
 		dir, err := os.MkdirTemp("", "verifyaws")
 		if err != nil {
@@ -157,11 +156,17 @@ func runChecksAndCleanUp(
 	if len(p.library) > 0 && ctx.Err() == nil {
 		printLibrarySummary(stdout, onAWS, len(p.library), len(failed))
 	}
+	blocker := releaseBlocker(verdicts, findServicesOnAWS(s, d))
+	if blocker != nil {
+		fmt.Fprintln(stdout, blocker)
+	}
 	left := w.cleanUpUnlessKept(ctx, o.keep, stdout)
 	switch {
 	case left != nil:
 		return fmt.Errorf("cleanup failed; manually delete the queues and tables whose names begin with %s\n%w",
 			w.prefix, left)
+	case blocker != nil:
+		return blocker
 	case ctx.Err() != nil && o.keep:
 		return errors.New("interrupted; the created resources were kept")
 	case ctx.Err() != nil:
@@ -248,12 +253,12 @@ func (o options) awsConfig(ctx context.Context) (aws.Config, error) {
 	return cfg, nil
 }
 
-// isAWS reports whether a client with the given base endpoint calls AWS, rather than an emulator.
-func isAWS(endpoint *string) bool { return endpoint == nil || awsclient.IsAWSEndpoint(*endpoint) }
-
 // checkProfileNotOverridden keeps the run out of an account that the user did not choose. The SDK prefers an exported
 // access key to AWS_PROFILE, and such a key is easily left over in a shell.
-func checkProfileNotOverridden() error {
+func checkProfileNotOverridden(on servicesOnAWS) error {
+	if !on.sqs && !on.dynamo {
+		return nil
+	}
 	env, err := config.NewEnvConfig()
 	if err != nil {
 		return fmt.Errorf("loading the AWS configuration: %w", err)

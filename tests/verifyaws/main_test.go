@@ -263,7 +263,7 @@ func TestInterruptDeclinesThePrompt(t *testing.T) {
 
 // This test runs the whole command against a local server. It is not parallel because it sets environment variables.
 func TestNothingIsCreatedWithoutConfirmation(t *testing.T) {
-	basetest.SetIsolatedAWSEnv(t, map[string]string{"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"})
+	basetest.SetIsolatedAWSEnv(t, accessKeyEnv())
 	h := newHarness(t)
 	l, err := h.server.Listen("127.0.0.1:0")
 	if err != nil {
@@ -299,6 +299,10 @@ func runUntilPrompt(t *testing.T, env map[string]string, args ...string) error {
 	return err
 }
 
+func accessKeyEnv() map[string]string {
+	return map[string]string{"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
+}
+
 func writeTempFile(t *testing.T, text string) (path string) {
 	t.Helper()
 	path = filepath.Join(t.TempDir(), "file")
@@ -311,7 +315,7 @@ func TestAccessKeyMustNotOverrideProfileOnAWS(t *testing.T) {
 	const emulator = "http://127.0.0.1:1"
 	profiles := writeTempFile(t, "[test-account]\naws_access_key_id = a\naws_secret_access_key = b\n")
 	profile := map[string]string{"AWS_PROFILE": "test-account", "AWS_SHARED_CREDENTIALS_FILE": profiles}
-	key := map[string]string{"AWS_ACCESS_KEY_ID": "other", "AWS_SECRET_ACCESS_KEY": "other"}
+	key := accessKeyEnv()
 	for _, c := range []struct {
 		name    string
 		env     []map[string]string
