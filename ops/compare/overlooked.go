@@ -1,0 +1,54 @@
+package compare
+
+import (
+	"slices"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+// A paid step whose outcome is unknown is normally not a discrepancy, because the provider will be asked or will
+// deduplicate the retry. This file finds the exceptions, in which someone overlooked the payment and allowed a retry.
+// The comparison is the last chance to stop that retry.
+
+// awaitsRetryAsUnpaid reports whether an operator or a lookup found no payment and allowed a retry.
+func awaitsRetryAsUnpaid(rec *store.Record) bool {
+	if !rec.MayHaveUnrecordedEffect() || !mayRunWithoutLookup(rec) {
+		return false
+	}
+	// The first retry erases the finding. Outside Rerun mode, nothing else allows a retry that no key protects.
+	return rec.UnknownEffect == store.UnknownEffectResolved || operatorRestartedStep(rec) ||
+		rec.Recovery.Mode != store.Rerun && rec.Downstream.KeyExpiresAt.IsZero()
+}
+
+// mayRunWithoutLookup reports whether the interrupted step may be sent again before anyone asks the provider about it.
+func mayRunWithoutLookup(rec *store.Record) bool {
+	if rec.State != store.StateInProgress {
+		return rec.State == store.StateRetryable
+	}
+	step, _ := rec.InterruptedStep()
+	return rec.Recovery.Mode == store.Rerun || step.State != store.StepStarted
+}
+
+// operatorRestartedStep reports whether an operator allowed a retry after the interrupted step may have started. That
+// restarts the key's deadline, so retries can continue after the provider has forgotten the first request. A payment by
+// one of those retries is reported too, because the record does not show which request paid.
+func operatorRestartedStep(rec *store.Record) bool {
+	step, _ := rec.InterruptedStep() // An unrecorded step has the zero start time.
+	return rec.Retry.Restarts > 0 && step.StartedAt.Before(rec.DecidedAt)
+}
+
+// linesWithReplacedKeys returns the lines that contain a key that the step used before an operator's retry gave it new
+// keys. No lookup searches for the old keys, and no retry sends them.
+func (idx *statementIndex) linesWithReplacedKeys(rec *store.Record, step store.Step) []int32 {
+	counters := keyEpochAndGenerationOf(rec, step)
+	if counters.keyEpoch == 0 {
+		return nil
+	}
+	counters.keyEpoch--
+	return directlyMatchedLines(idx.matchKeys(rec.Key, step.Name, counters, keySearchRange{}))
+}
+
+// containsLine reports whether line is at one of the given indexes.
+func (idx *statementIndex) containsLine(indexes []int32, line StatementLine) bool {
+	return slices.ContainsFunc(indexes, func(i int32) bool { return idx.lines[i] == line })
+}
