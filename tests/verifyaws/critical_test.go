@@ -3,10 +3,12 @@ package main
 import (
 	"context"
 	"errors"
+	"net/http"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
@@ -101,5 +103,29 @@ func TestOnlyCriticalFactDisprovedOnAWSForbidsRelease(t *testing.T) {
 				basetest.WantEqual(h, "the error forbids a release", warning.MatchString(err.Error()), c.forbids)
 			})
 		})
+	}
+}
+
+// Otherwise the verdict would be NO RESULT, which a passing second run may excuse.
+func TestUnrelatedErrorDoesNotHideADoubleClaim(t *testing.T) {
+	t.Parallel()
+	var calls atomic.Int32
+	b := breaker{
+		call: "PutItem",
+		onRequest: func(in object) {
+			delete(in, "ConditionExpression")
+			delete(in, "ExpressionAttributeNames")
+		},
+		onResponse: func(status int, out object, _ http.Header) int {
+			if calls.Add(1) > 1 {
+				return status
+			}
+			out["__type"] = "UnrelatedException"
+			return http.StatusBadRequest
+		},
+	}
+	oneClaimWins := allFacts()[0]
+	if v := verdictFor(oneClaimWins, b.runCheck(t, oneClaimWins), "", false); v.kind != fails {
+		t.Errorf("got %v (%s), want %v", v.kind, v.evidence, fails)
 	}
 }

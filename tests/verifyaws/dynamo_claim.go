@@ -43,7 +43,7 @@ func checkOneClaimWins(ctx context.Context, w *awsEnv) error {
 				other = e
 			}
 		}
-		if other != nil {
+		if other != nil && won <= 1 { // Two winners disprove the fact, whatever happened to the other writes.
 			return other
 		}
 		if won != 1 {

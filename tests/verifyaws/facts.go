@@ -25,7 +25,7 @@ func dynamoFacts() []awsFact {
 		{id: "A14", name: "exact-texts", check: checkStringRoundTrip, critical: true},
 		{id: "A15", name: "empty-values", check: checkEmptyValues, critical: true},
 		{id: "A16", name: "item-of-400k", check: checkMaxItemSize},
-		{id: "A17", name: "item-too-large", check: checkItemTooLarge},
+		{id: "A17", name: "item-too-large", check: checkItemTooLarge, critical: true},
 		{id: "A18", name: "units-by-kilobyte", check: checkWriteUnits},
 		{id: "A19", name: "nested-sizes", check: checkListAndMapSizeOverhead},
 		{id: "A20", noCheckReason: "a rejected write doesn't report its cost; " +
@@ -93,7 +93,7 @@ func sqsFacts() []awsFact {
 		{id: "A64", name: "deleted-after-expiry", check: checkDeleteAfterExpiry},
 		{id: "A65", name: "stale-handle", check: checkStaleHandle},
 		{id: "A66", name: "deletes-in-part", check: checkPartialDeleteBatch, critical: true},
-		{id: "A67", name: "hides-in-part", check: checkPartialVisibilityBatch},
+		{id: "A67", name: "hides-in-part", check: checkPartialVisibilityBatch, critical: true},
 		{id: "A68", name: "batch-rules", check: checkBatchLimits},
 		{id: "A69", name: "waits-when-empty", check: checkLongPollWaits},
 		{id: "A70", name: "wakes-for-sent", check: checkLongPollWakesOnSend},
