@@ -138,3 +138,23 @@ func TestOverlookedPaymentIsUnexpectedUntilTheRetryStartsItsStep(t *testing.T) {
 		}
 	})
 }
+
+// An operator's retry of a decline drops the step from the record, which lists it again only when the retry starts it.
+func TestPaymentUnderAReplacedKeyIsUnexpectedBeforeTheRetryRecordsItsStep(t *testing.T) {
+	t.Parallel()
+	withFixture(t, func(d *fixture) {
+		d.Steps = []string{"pay"}
+		d.refund("a", d.booksAnd(dedupe.Permanent(errLost)))
+		d.decide("a", admin.ActionAllowRetry)
+		var found compare.Comparison
+		_, _ = dedupe.Do(d.t.Context(), d.client.Dedupe, d.key("a"), []byte(`{}`), d.recovery,
+			func(ctx context.Context, _ *dedupe.Operation) (string, error) {
+				d.To = time.Now()
+				found = must(compare.Run(ctx, d.client.Dedupe, d.Statement))
+				return "", errLost
+			})
+		if got, want := summarize(found.Discrepancies), "unexpected a pay re_1"; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
