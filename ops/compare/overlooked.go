@@ -15,9 +15,13 @@ func awaitsRetryAsUnpaid(rec *store.Record) bool {
 	if !rec.MayHaveUnrecordedEffect() || !mayRunWithoutLookup(rec) {
 		return false
 	}
-	// The first retry erases the finding. Outside Rerun mode, nothing else allows a retry that no key protects.
-	return rec.UnknownEffect == store.UnknownEffectResolved || operatorRestartedStep(rec) ||
-		rec.Recovery.Mode != store.Rerun && rec.Downstream.KeyExpiresAt.IsZero()
+	if rec.UnknownEffect == store.UnknownEffectResolved {
+		return true
+	}
+	// The retry's claim clears UnknownEffectResolved, so the decision has to be inferred. Outside Rerun mode, a step
+	// that the provider does not deduplicate is retried only after an operator or a lookup has found no payment.
+	neededDecision := rec.Recovery.Mode != store.Rerun && rec.Downstream.KeyExpiresAt.IsZero()
+	return neededDecision || operatorRestartedStep(rec)
 }
 
 // mayRunWithoutLookup reports whether the interrupted step may be sent again before anyone asks the provider about it.
@@ -25,6 +29,7 @@ func mayRunWithoutLookup(rec *store.Record) bool {
 	if rec.State != store.StateInProgress {
 		return rec.State == store.StateRetryable
 	}
+	// Either this attempt has yet to start the step, or a crash would simply rerun it.
 	step, _ := rec.InterruptedStep()
 	return rec.Recovery.Mode == store.Rerun || step.State != store.StepStarted
 }

@@ -1,0 +1,35 @@
+package compare
+
+import (
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+func TestOnlyARetryAllowedAsUnpaidContradictsAPayment(t *testing.T) {
+	t.Parallel()
+	const open, resolved = store.UnknownEffectOpen, store.UnknownEffectResolved
+	started := time.Unix(1, 0)
+	for name, c := range map[string]struct {
+		state    store.State
+		effect   store.UnknownEffect
+		restarts int
+		want     bool
+	}{
+		"the record says that no payment was found":   {store.StateRetryable, resolved, 0, true},
+		"the operator's change was not a retry":       {store.StateRetryable, open, 0, false},
+		"the operator's retry has started the step":   {store.StateInProgress, open, 1, true},
+		"the operator's retry has an unknown outcome": {store.StateUnknown, open, 1, false},
+	} {
+		rec := store.Record{
+			State: c.state, UnknownEffect: c.effect, DecidedAt: started.Add(time.Hour),
+			Retry: store.Retry{Restarts: c.restarts},
+			Steps: []store.Step{{Name: "pay", State: store.StepStarted, StartedAt: started}},
+		}
+		rec.Recovery.Mode = store.Rerun
+		if got := awaitsRetryAsUnpaid(&rec); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
