@@ -212,7 +212,7 @@ func TestOwnCommitIsNotRepeatedBecauseOfMessageInAnotherFailedTx(t *testing.T) {
 	})
 }
 
-// The guide forbids a function to roll back by itself, but that is a common leftover and does no harm.
+// The guide forbids a function to roll back by itself, but that is harmless if the function then returns an error.
 func TestHandlerCanRetryOrDeclineAfterItsOwnRollback(t *testing.T) {
 	t.Parallel()
 	returning := func(err error) func(handlerCalls) error {
@@ -226,6 +226,35 @@ func TestHandlerCanRetryOrDeclineAfterItsOwnRollback(t *testing.T) {
 		x.attempt(store.StateFailed, returning(dedupe.Permanent(errSoldOut)))
 		x.wantEffects(0, "")
 	})
+}
+
+func TestRollbackCallPreventsTheCommitButNothingElse(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		fromTx, fromHandler error
+		want                store.State
+	}{
+		"success":      {nil, nil, store.StateRetryable},
+		"decline":      {nil, dedupe.Permanent(errSoldOut), store.StateFailed},
+		"caught error": {errSoldOut, nil, store.StateCompleted},
+	} {
+		x := newFixture(t)
+		_, err := x.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+			_, err := postgres.Tx(ctx, op, func(tx pgx.Tx) (any, error) {
+				_, err := tx.Exec(ctx, insertEntry, key.ID)
+				_ = tx.Rollback(ctx)
+				return nil, errors.Join(err, c.fromTx)
+			})
+			if !errors.Is(err, c.fromTx) {
+				t.Errorf("%s: Tx returned %v, want %v", name, err, c.fromTx)
+			}
+			return 0, c.fromHandler
+		})
+		if got := dedupetest.LoadRecord(t.Context(), x.client, key).State; got != c.want {
+			t.Errorf("%s: got state %v and error %v, want %v", name, got, err, c.want)
+		}
+		x.wantEntries(t, 0)
+	}
 }
 
 func TestHandlerCanRefundInAStepAfterItsOwnRollback(t *testing.T) {
