@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
@@ -19,7 +18,7 @@ func ExampleRelay() {
 		_, err := fmt.Fprintln(os.Stdout, "sent to", d.Messages[0].To)
 		return err
 	})
-	client, err := dedupe.NewClient(records, dedupe.Config{Sender: sender, Lease: time.Second})
+	client, err := dedupe.NewClient(records, dedupe.Config{Sender: sender})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -38,8 +37,6 @@ func ExampleRelay() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	// The relay first gives the producer time to send the message itself (here, a sixth of the one-second lease).
-	time.Sleep(200 * time.Millisecond)
 	if err := relay.RunOnce(ctx); err != nil { // A long-running service would call Run instead.
 		log.Fatal(err)
 	}

@@ -383,6 +383,20 @@ func TestHungMessagesDoNotBlockRestOfDestination(t *testing.T) {
 	})
 }
 
+func TestOnlyRunLeavesANewMessageToItsProducer(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newRelayFixture(t)
+		s.addUnsent(t, "parcel-1", dedupe.OutboxMessage{To: "labels", Body: []byte("label")})
+		s.run(t, 2*time.Second)
+		s.wantCopies(t, "map[]")
+		if err := s.relay.RunOnce(t.Context()); err != nil {
+			t.Error(err)
+		}
+		s.wantCopies(t, "map[label:1]")
+	})
+}
+
 func TestRelayNeedsAClientFromNewClient(t *testing.T) {
 	t.Parallel()
 	for _, client := range []*dedupe.Client{nil, {}} {
