@@ -119,8 +119,7 @@ func (eng *Engine) filterForReplay(res store.Result) store.Result {
 	if len(res.Headers) == 0 {
 		res.Headers = nil
 	}
-	// The handler opted out of storing the body. Duplicates get either no body or a regenerated one
-	// (ReplayRegenerated).
+	// The handler opted out of storing the body.
 	if res.Replay != store.ReplayStored {
 		res.Body = nil
 		res.Headers = nil
@@ -175,7 +174,7 @@ func (eng *Engine) redactForReplay(rec store.Record) (store.Result, error) {
 	// The record was completed without a result, for example by an operator.
 	case res == nil:
 		return store.Result{Omitted: store.OmittedNotKnown}, nil
-	// No body was stored. Duplicates get this placeholder unless Config.Results regenerates the body.
+	// No body was stored. The reason tells the caller to rebuild it.
 	case res.Replay == store.ReplayRegenerated:
 		return withoutBody(*res, "not_regenerated"), nil
 	case res.Replay != store.ReplayStored:
