@@ -29,9 +29,7 @@ type Config struct {
 	// View permission. Required.
 	Client *admin.Client
 	// Scope limits the console to one tenant, one operation or both. Set it if the console's users must not see other
-	// tenants or operations. A shared dead-letter queue is an exception: users may learn its size, and can list and
-	// redrive another tenant's message if the broker moved it, it has no tenant attribute, and both tenants use its
-	// key.
+	// tenants or operations. They may still learn the size of a shared dead-letter queue.
 	//
 	// The default is all records.
 	Scope admin.Scope

@@ -131,6 +131,7 @@ func (c *Console) fillDLQBatch(ctx context.Context, req authorizedRequest, dlq *
 	// to a different operation. That is unnecessary without Config.Hosts, since the console then serves only a local
 	// user, who can read the queue anyway.
 	filter.OnlyKnownOperations = c.cfg.Scope.Operation != "" && len(c.cfg.Hosts) > 0
+	filter.OnlyKnownTenants = c.session == nil // Only Serve guarantees a local user; a proxy may not need Hosts.
 	redriver, err := c.cfg.Client.Queues[dlq.queue].OpenRedriver(ctx)
 	if err != nil {
 		return err
