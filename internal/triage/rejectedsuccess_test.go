@@ -51,7 +51,7 @@ func TestToolsWarnAfterARejectedSuccess(t *testing.T) {
 			b.attempt(job("x"), recovery, runsSteps())
 			b.force("x", triage.ActionAllowRetry)
 			b.attempt(job("x"), recovery, failsInStep(dedupe.Permanent(errors.New("insufficient funds"))))
-			wantWarning(dedupe.StateFailed)
+			wantWarning(dedupe.StateExhausted)
 			b.force("x", triage.ActionTerminate)
 			wantWarning(dedupe.StateTerminated)
 		})
@@ -94,5 +94,29 @@ func (b fixture) wantSuccessWarning(when string, want bool) {
 	}
 	if len(rec.Reason) > rules.MaxReasonBytes {
 		b.t.Errorf("%s: got a reason of %d bytes, want at most %d", when, len(rec.Reason), rules.MaxReasonBytes)
+	}
+}
+
+// The rejected attempt may have paid, so nobody may be told that it is safe to order again.
+func TestOperationCannotFailAfterARejectedSuccess(t *testing.T) {
+	t.Parallel()
+	busy, declined := dedupe.NotCommitted(errDown), dedupe.Permanent(errors.New("insufficient funds"))
+	for name, last := range map[string]error{
+		"declined": declined, "given up": dedupe.GiveUp(busy, nil), "both": dedupe.GiveUp(declined, nil),
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, func(t *testing.T, b fixture) {
+				for id, recovery := range map[string]dedupe.Recovery{
+					"SameKey": dedupe.SameKey(time.Hour), "Lookup": lookupRecovery(),
+				} {
+					b.attempt(job(id), recovery, failsInStep(busy))
+					b.attempt(job(id), recovery, runsSteps())
+					b.attempt(job(id), recovery, failsInStep(last))
+					if rec := b.load(id); b.StateOf(rec) == dedupe.StateFailed || rec.Attention.Reasons == 0 {
+						t.Errorf("%s: got %s, want an operation that needs attention", id, b.StateOf(rec))
+					}
+				}
+			})
+		})
 	}
 }
