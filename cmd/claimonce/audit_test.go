@@ -129,3 +129,16 @@ func TestWorkerAuditEntryCannotImpersonateOperator(t *testing.T) {
 		}
 	}
 }
+
+// The command cannot know how long the workers keep their entries, and its own must not expire before theirs.
+func TestDecisionsDoNotExpire(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.seed("lost", true, errReset)
+		h.exec("table create --audit-table trail", 0)
+		h.exec("resolve lost -o refund -t acme --skip-steps --yes --reason ticket-4711 --audit-table trail", 0)
+		h.server.DeleteExpired(time.Now().AddDate(0, 0, 401))
+		if left := fmt.Sprint(h.server.Items("trail")); !strings.Contains(left, "ticket-4711") {
+			t.Errorf("got the entries %s after 401 days, want the decision", left)
+		}
+	})
+}

@@ -47,8 +47,7 @@ const defaultRetention = 400 * 24 * time.Hour
 // Config holds the settings of a [Table]. Fields left at zero use their defaults.
 type Config struct {
 	// Retention is how long an entry is kept. Set it to what your auditors require, or to [KeepForever]. DynamoDB may
-	// take several days to delete an expired entry. The claimonce command, including its console, cannot see this
-	// setting, so the decisions that it records always expire after the default period.
+	// take several days to delete an expired entry. Entries written by the claimonce command never expire.
 	//
 	// The default is 400 days.
 	Retention time.Duration
