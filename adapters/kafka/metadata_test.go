@@ -204,6 +204,44 @@ func TestWindowMustExceedTopicRetention(t *testing.T) {
 	}
 }
 
+func TestConfiguredRetentionDoesNotHideALongerOne(t *testing.T) {
+	t.Parallel()
+	const week = 7 * 24 * time.Hour
+	for name, c := range map[string]struct {
+		setting, value string
+		want           time.Duration
+	}{
+		"compacted": {"cleanup.policy", "compact", queue.Forever},
+		"unlimited": {"retention.ms", "-1", queue.Forever},
+		"longer":    {"retention.ms", "6048000000", 10 * week},
+		"shorter":   {"retention.ms", "3600000", week},
+		"denied":    {"retention.ms", "-1", week},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				x := newFixture(t, 1)
+				basetest.Must(t, x.CreateTopic(name, 1, map[string]string{c.setting: c.value}))
+				x.Fault(kfake.Fault{
+					Keys: []kmsg.Key{kmsg.DescribeConfigs}, Resource: "denied",
+					Err: kerr.TopicAuthorizationFailed, Count: -1,
+				})
+				x.kafka.Topic, x.kafka.Retention = name, week
+				s := x.kafka.source()
+				defer func() { _ = s.Close(t.Context()) }()
+				if got, err := s.Describe().MaxRedeliveryAge(t.Context()); got != c.want || err != nil {
+					t.Errorf("got %v, %v, want %v", got, err, c.want)
+				}
+				if c.want != queue.Forever {
+					x.start() // The default window must be long enough.
+					x.produceJobs(0, 1)
+					x.await("the job is done", time.Minute, func() bool { return len(x.ran()) == 1 })
+				}
+			})
+		})
+	}
+}
+
 // Both topics keep records for three days. The configured Retention counts only if the broker does not report that.
 func TestRetryTopicIsComparedWithConfiguredRetentionIfNoneIsReported(t *testing.T) {
 	t.Parallel()
