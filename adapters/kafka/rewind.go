@@ -12,7 +12,8 @@ import (
 // past the end of the log. Offsets at or above offset may now belong to different records, so they no longer count as
 // finished. Unfinished records below offset are read again, as they would be after a rebalance. The caller holds mu.
 func (s *Source) rewindPartition(old *assignedPartition, offset int64) *assignedPartition {
-	s.cfg.Logger.Warn("the position of a partition was moved back; reread messages count as duplicates",
+	s.cfg.Logger.Warn("the position of a partition was moved back; "+
+		"reread messages are skipped only if their keys are stored",
 		"topic", old.topic, "partition", old.partition, "to", offset, "from", old.nextOffset())
 	s.markRevoked(old)
 	p := s.newPartition(old.topicPartition)
