@@ -254,7 +254,7 @@ func (o options) awsConfig(ctx context.Context) (aws.Config, error) {
 }
 
 // checkProfileNotOverridden keeps the run out of an account that the user did not choose. The SDK prefers an exported
-// access key to AWS_PROFILE, and such a key is easily left over in a shell.
+// access key or web identity token to AWS_PROFILE, and either is easily left over in a shell.
 func checkProfileNotOverridden(on servicesOnAWS) error {
 	if !on.sqs && !on.dynamo {
 		return nil
@@ -266,6 +266,10 @@ func checkProfileNotOverridden(on servicesOnAWS) error {
 	if env.SharedConfigProfile != "" && env.Credentials.HasKeys() {
 		return errors.New("AWS_ACCESS_KEY_ID would override AWS_PROFILE, and may belong to another account: " +
 			"unset one of them")
+	}
+	if env.SharedConfigProfile != "" && env.WebIdentityTokenFilePath != "" {
+		return errors.New("AWS_WEB_IDENTITY_TOKEN_FILE would override AWS_PROFILE, " +
+			"and may belong to another account: unset one of them")
 	}
 	return nil
 }

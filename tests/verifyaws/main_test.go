@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -316,6 +317,16 @@ func TestAccessKeyMustNotOverrideProfileOnAWS(t *testing.T) {
 	profiles := writeTempFile(t, "[test-account]\naws_access_key_id = a\naws_secret_access_key = b\n")
 	profile := map[string]string{"AWS_PROFILE": "test-account", "AWS_SHARED_CREDENTIALS_FILE": profiles}
 	key := accessKeyEnv()
+	sts := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = w.Write([]byte(`<Response><AssumeRoleWithWebIdentityResult><Credentials>
+			<AccessKeyId>c</AccessKeyId><SecretAccessKey>d</SecretAccessKey>
+			<Expiration>2999-01-01T00:00:00Z</Expiration></Credentials></AssumeRoleWithWebIdentityResult></Response>`))
+	}))
+	defer sts.Close()
+	token := map[string]string{
+		"AWS_WEB_IDENTITY_TOKEN_FILE": writeTempFile(t, "token"), "AWS_ROLE_ARN": "arn:aws:iam::1:role/ci",
+		"AWS_ENDPOINT_URL_STS": sts.URL,
+	}
 	for _, c := range []struct {
 		name    string
 		env     []map[string]string
@@ -324,6 +335,8 @@ func TestAccessKeyMustNotOverrideProfileOnAWS(t *testing.T) {
 		{"only a profile", []map[string]string{profile}, false},
 		{"only a key", []map[string]string{key}, false},
 		{"both", []map[string]string{profile, key}, true},
+		{"only a web identity token", []map[string]string{token}, false},
+		{"a profile and a web identity token", []map[string]string{profile, token}, true},
 		{"both on an emulator", []map[string]string{profile, key, {"AWS_ENDPOINT_URL": emulator}}, false},
 		{"both with only SQS emulated", []map[string]string{profile, key, {"AWS_ENDPOINT_URL_SQS": emulator}}, true},
 	} {
