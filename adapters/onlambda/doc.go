@@ -13,7 +13,7 @@
 // The function deletes finished messages itself. If any message must be redelivered, it fails the invocation with the
 // error type messagesLeft, so Lambda's Errors metric also counts ordinary retries.
 //
-//   - Do not set an event filter, because Lambda deletes the messages that don't match it.
+//   - An event filter must match every message that should run, because Lambda deletes the others.
 //   - Turn on ReportBatchItemFailures. Without it, Lambda scales down polling after failed invocations.
 //   - Choose a batch size that the function can finish in half of its timeout.
 //   - On a FIFO queue, keep maxReceiveCount above the batch size plus five, or the messages of a slow group can be

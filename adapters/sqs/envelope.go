@@ -173,8 +173,7 @@ func backdateSentAt(m *queue.Message, sent time.Time, clock string) {
 
 // These hints explain why an SNS message seems to have no key.
 const (
-	hintSNSNotification = "the message looks like an SNS envelope: " +
-		"open the queue with sqs.Queue(url, sqs.SNS), or enable raw message delivery on the subscription"
+	hintSNSNotification = "the message looks like an SNS envelope: open the queue with sqs.Queue(url, sqs.SNS)"
 	hintSNSSubscription = "the message looks like an SNS request to confirm a subscription for this queue: " +
 		"confirm it in SNS, then delete the message"
 )

@@ -52,7 +52,7 @@ func TestDoctorReportsEachLambdaMisconfiguration(t *testing.T) {
 		"a second queue":       {mappings: ours + "}," + other + "}", want: "also gets events from", wrong: true},
 		"no function":          {function: "refnuds", want: "check its name and region", wrong: true},
 		"a filter": {
-			mappings: ours + `,"FilterCriteria":{"Filters":[{"Pattern":"{}"}]}}`, want: "has a filter", wrong: true,
+			mappings: ours + `,"FilterCriteria":{"Filters":[{"Pattern":"{}"}]}}`, want: "has a filter",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

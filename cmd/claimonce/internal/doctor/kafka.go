@@ -138,7 +138,7 @@ func (c *checker) checkGroupOffsets(ctx context.Context, client *kgo.Client) err
 	for _, topic := range c.Worker.Kafka.Topics {
 		c.addWarningFindingIf(len(commits[topic]) == 0,
 			fmt.Sprintf("the group %s has no offsets for the topic %s, so it reads from the start", group, topic),
-			"if another consumer has already processed those records, reuse its group, or they will run again")
+			"if the worker replaces a consumer, reuse that consumer's group, or its records will run again")
 	}
 	c.markChecked("the group " + group)
 	return nil

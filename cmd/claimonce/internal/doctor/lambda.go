@@ -38,7 +38,8 @@ func (c *checker) checkLambda(ctx context.Context, queue sqsconfig.QueueAttribut
 			"it rejects events from any queue but its own", source), "use a separate function for each queue")
 	}
 	c.addErrorFindingIf(!mapped, "no event source mapping connects the queue to the function",
-		"create one; if the mapping targets an alias, pass --function NAME:ALIAS")
+		"if the mapping targets an alias, pass --function NAME:ALIAS; if the function replaces another consumer, "+
+			"follow docs/migrating.md#switch; otherwise create one")
 	c.checkLambdaTimeouts(timeout, window, queue.Duration(sqstypes.QueueAttributeNameVisibilityTimeout))
 }
 
@@ -98,10 +99,12 @@ func (c *checker) checkLambdaTimeouts(timeout, window, visibility time.Duration)
 // https://docs.aws.amazon.com/lambda/latest/dg/with-sqs-filtering.html.
 func (c *checker) checkEventSourceMapping(m types.EventSourceMappingConfiguration) {
 	c.addErrorFindingIf(!isMappingEnabled(m), "the mapping is disabled: messages wait until they expire",
-		"enable the mapping")
-	c.addErrorFindingIf(m.FilterCriteria != nil && len(m.FilterCriteria.Filters) > 0,
+		"if it was disabled for a migration, a restore or other maintenance, finish that first, "+
+			"or work could run twice; otherwise enable the mapping")
+	// Never advise removing the filter. Any earlier version of the function would run the messages that it excludes.
+	c.addWarningFindingIf(m.FilterCriteria != nil && len(m.FilterCriteria.Filters) > 0,
 		"the mapping has a filter: Lambda deletes non-matching messages without dead-lettering them",
-		"skip those messages in your code first, and then remove FilterCriteria")
+		"check that it matches every message that must run")
 	c.addWarningFindingIf(!slices.Contains(m.FunctionResponseTypes, types.FunctionResponseTypeReportBatchItemFailures),
 		"the mapping lacks ReportBatchItemFailures: no message is lost, but each retry makes Lambda poll less",
 		"add ReportBatchItemFailures to its FunctionResponseTypes")
