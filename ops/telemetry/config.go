@@ -25,8 +25,8 @@ const (
 type Config struct {
 	// System identifies the messaging system: [SQS], [Kafka], or a name of your choice. Required.
 	System string
-	// Destination is the queue or topic name reported in spans and metrics. Leave it empty if each process or tenant
-	// has its own queue, because every distinct name creates additional time series.
+	// Destination is the queue or topic name reported in spans and metrics. Each name creates additional time series,
+	// but consumers of the same operation in one process need different names, or they overwrite each other's gauges.
 	//
 	// The default is none.
 	Destination string

@@ -137,6 +137,26 @@ func TestBadMessagesDoNotTriggerUnhealthyWorkerAlert(t *testing.T) {
 	}
 }
 
+// The healthy queue must neither hide the outage nor count as another worker that is succeeding.
+func TestOutageOnOneOfTwoQueuesBlamesTheProvider(t *testing.T) {
+	t.Parallel()
+	needPromtool(t)
+	var failing broker
+	rec := record(t, onSQS, scenario{
+		begin: func(w *harness) {
+			w.stopAll()
+			failing = newQueue(w.t)
+			w.startConsumers(failing, w.broker)
+		},
+		each: func(w *harness) {
+			for i := range 2 {
+				failing.send("", fmt.Sprintf(`{"id":"s%d","tenant":"tenant-%d","fault":%q}`, w.minute, i, unavailable))
+			}
+		},
+	}, row{}, 15)
+	evaluate(t, rec, onlyPages(rec, providerPage))
+}
+
 func TestOutageAlertKeepsFiringAsMessagesMoveBetweenWorkers(t *testing.T) {
 	t.Parallel()
 	needPromtool(t)

@@ -59,12 +59,31 @@ func (h *harness) stopAll() {
 	}
 }
 
-func (p *process) newTelemetry() *telemetry.Telemetry {
+func (p *process) newMeterProvider() *metric.MeterProvider {
 	p.registry = prometheus.NewRegistry()
 	reader := must(exporter.New(exporter.WithRegisterer(p.registry), exporter.WithoutScopeInfo()))
+	return metric.NewMeterProvider(metric.WithReader(reader))
+}
+
+func (p *process) newTelemetry() *telemetry.Telemetry {
 	return must(telemetry.New(telemetry.Config{
-		System: telemetry.SQS, MeterProvider: metric.NewMeterProvider(metric.WithReader(reader)),
+		System: telemetry.SQS, Destination: "refunds", MeterProvider: p.newMeterProvider(),
 	}))
+}
+
+// startConsumers starts a process that runs one consumer for each broker.
+func (h *harness) startConsumers(brokers ...broker) {
+	p, ctx := h.newProcess()
+	meters := p.newMeterProvider()
+	for i, b := range brokers {
+		cfg := h.config()
+		cfg.Source = b.source()
+		tel := must(telemetry.New(telemetry.Config{
+			System: telemetry.SQS, Destination: fmt.Sprint("refunds-", i), MeterProvider: meters,
+		}))
+		worker := must(tel.NewConsumer(cfg))
+		p.running.Go(func() { _ = worker.Run(ctx) })
+	}
 }
 
 // start starts a worker on the harness's platform. The config changes are ignored on Lambda.
