@@ -46,8 +46,8 @@ func newDeployment(t *testing.T, h *harness) *deployment {
 		queue:   alarmtest.SQSMetricsPublisher{Server: h.server, Name: h.name, DeadLetters: h.dead},
 		traffic: every(2),
 	}
-	// The two excluded alarms open tickets instead of paging.
-	maps.Copy(s.alarms, alarmtest.ReadTerraformAlarms(t, "alarms.tf", "throttled", "dead_letters"))
+	// The excluded alarms open tickets instead of paging.
+	maps.Copy(s.alarms, alarmtest.ReadTerraformAlarms(t, "alarms.tf", "throttled", "dead_letters", "new_dead_letters"))
 	s.f = h.process()
 	return s
 }

@@ -16,10 +16,15 @@ resource "aws_sns_topic" "on_call" {
 
 resource "aws_kms_key" "tables" {}
 
+resource "aws_cloudwatch_log_group" "refunds" {
+  name_prefix = "/ecs/refunds"
+}
+
 module "claimonce" {
   source              = "./module"
   queues              = ["refunds", "payouts.fifo", "mails"]
   alarm_actions       = [aws_sns_topic.on_call.arn]
+  log_groups          = { refund = aws_cloudwatch_log_group.refunds.name }
   kms_key_arn         = aws_kms_key.tables.arn
   warm_write_units    = var.warm_write_units
   deletion_protection = false

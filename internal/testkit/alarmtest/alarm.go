@@ -95,20 +95,33 @@ func (a Alarm) breaches(value float64) bool {
 
 // dataPointAt returns the data point for the period with the given end time.
 func (a Alarm) dataPointAt(m SamplesByMetric, end time.Time) dataPoint {
+	start := end.Add(-a.Period)
 	points := map[string]dataPoint{}
 	for id, q := range a.Queries {
-		var values []float64
-		for _, s := range m[q.Metric] {
-			if s.At.After(end.Add(-a.Period)) && !s.At.After(end) {
-				values = append(values, s.Value)
-			}
-		}
-		points[id] = computeStatistic(q.Statistic, values)
+		p := q.between(m, start, end)
 		if a.Expression == "" {
-			return points[id]
+			return p
 		}
+		points[id] = p
+		// DIFF and HOUR need more than the current value, so they are computed here, and only for a plain metric.
+		var diff dataPoint
+		if before := q.between(m, start.Add(-a.Period), start); p.present && before.present {
+			diff = dataPoint{value: p.value - before.value, present: true}
+		}
+		points["DIFF("+id+")"] = diff
+		points["HOUR("+id+")"] = dataPoint{value: float64(start.UTC().Hour()), present: true}
 	}
 	return evalMetricMath(a.Expression, points)
+}
+
+func (q MetricStatistic) between(m SamplesByMetric, start, end time.Time) dataPoint {
+	var values []float64
+	for _, s := range m[q.Metric] {
+		if s.At.After(start) && !s.At.After(end) {
+			values = append(values, s.Value)
+		}
+	}
+	return computeStatistic(q.Statistic, values)
 }
 
 func computeStatistic(name string, values []float64) dataPoint {
@@ -162,6 +175,9 @@ func evalExpr(e ast.Expr, points map[string]dataPoint) dataPoint {
 	case *ast.BinaryExpr:
 		return evalBinary(evalExpr(e.X, points), e.Op, evalExpr(e.Y, points))
 	case *ast.CallExpr:
+		if p, ok := points[types.ExprString(e)]; ok {
+			return p
+		}
 		var args []dataPoint
 		for _, arg := range e.Args {
 			args = append(args, evalExpr(arg, points))

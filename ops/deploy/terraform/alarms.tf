@@ -1,5 +1,6 @@
 # Alarms on the metrics that AWS publishes. tests/deploy/alerts lists the failure scenarios and tests each one against
-# this file. For alerts on operation outcomes, which only the workers know, see ops/deploy/prometheus.
+# this file. For alerts on operation outcomes, which only the workers know, see log_alarms.tf and
+# ops/deploy/prometheus.
 locals {
   ticket_actions = var.ticket_actions == null ? var.alarm_actions : var.ticket_actions
 
@@ -164,20 +165,65 @@ resource "aws_cloudwatch_metric_alarm" "messages_rejected" {
   }
 }
 
+# CloudWatch notifies only when an alarm changes state, so this alarm clears after 05:00 UTC and fires again at 06:00
+# if any dead letters remain. It has no ok_actions, because clearing doesn't mean that the queue is empty.
+# https://docs.aws.amazon.com/AmazonCloudWatch/latest/monitoring/using-metric-math.html
 resource "aws_cloudwatch_metric_alarm" "dead_letters" {
   for_each = var.queues
 
   alarm_name          = "${var.table_name}-dead-letters-${each.key}"
-  alarm_description   = "Messages were dead-lettered, each with its reason. Runbook: docs/runbooks.md#claimoncedeadletters"
-  namespace           = "AWS/SQS"
-  metric_name         = "ApproximateNumberOfMessagesVisible"
-  dimensions          = { QueueName = aws_sqs_queue.dead_letters[each.key].name }
-  statistic           = "Maximum"
-  period              = 300
-  evaluation_periods  = 1
+  alarm_description   = "The dead-letter queue has messages. This alarm repeats daily until it is empty. Runbook: docs/runbooks.md#claimoncedeadletters"
+  evaluation_periods  = 3
+  datapoints_to_alarm = 1 # HOUR has a value even for a period whose metric hasn't arrived yet.
   comparison_operator = "GreaterThanThreshold"
   threshold           = 0
   treat_missing_data  = "notBreaching"
   alarm_actions       = local.ticket_actions
-  ok_actions          = local.ticket_actions
+
+  metric_query {
+    id          = "waiting"
+    expression  = "IF(HOUR(visible) == 5, 0, visible)"
+    return_data = true
+  }
+  metric_query {
+    id = "visible"
+    metric {
+      namespace   = "AWS/SQS"
+      metric_name = "ApproximateNumberOfMessagesVisible"
+      dimensions  = { QueueName = aws_sqs_queue.dead_letters[each.key].name }
+      stat        = "Maximum"
+      period      = 300
+    }
+  }
+}
+
+# Detects new dead letters while old ones keep the alarm above active. It uses the queue's depth, because
+# NumberOfMessagesSent omits the messages that SQS moves.
+resource "aws_cloudwatch_metric_alarm" "new_dead_letters" {
+  for_each = var.queues
+
+  alarm_name          = "${var.table_name}-new-dead-letters-${each.key}"
+  alarm_description   = "More messages were dead-lettered. Runbook: docs/runbooks.md#claimoncedeadletters"
+  evaluation_periods  = 3
+  datapoints_to_alarm = 1
+  comparison_operator = "GreaterThanThreshold"
+  threshold           = 0
+  treat_missing_data  = "notBreaching"
+  alarm_actions       = local.ticket_actions
+
+  metric_query {
+    id          = "growth"
+    expression  = "DIFF(visible)"
+    return_data = true
+  }
+  metric_query {
+    id = "visible"
+    metric {
+      namespace   = "AWS/SQS"
+      metric_name = "ApproximateNumberOfMessagesVisible"
+      dimensions  = { QueueName = aws_sqs_queue.dead_letters[each.key].name }
+      stat        = "Maximum"
+      period      = 300
+    }
+  }
 }

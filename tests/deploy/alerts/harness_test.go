@@ -86,6 +86,7 @@ type harness struct {
 	scalesToZero bool
 	series       map[string]map[int]float64 // scraped Prometheus samples, by series and minute
 	cloudWatch   alarmtest.SamplesByMetric
+	logs         *alarmtest.LogGroup
 }
 
 func newHarness(t *testing.T, p platform) *harness {
@@ -93,7 +94,7 @@ func newHarness(t *testing.T, p platform) *harness {
 	w := &harness{
 		t: t, platform: p, records: &faultyStore{Store: memstore.New()}, sender: &sender{},
 		recovery: dedupe.SameKey(24 * time.Hour), traffic: 2,
-		series: map[string]map[int]float64{}, cloudWatch: alarmtest.SamplesByMetric{},
+		series: map[string]map[int]float64{}, cloudWatch: alarmtest.SamplesByMetric{}, logs: alarmtest.NewLogGroup(t),
 	}
 	w.handler = consumer.JSON(w.handle)
 	if p == onKafka {
@@ -109,7 +110,7 @@ func (h *harness) config() consumer.Config {
 	return consumer.Config{
 		Operation: operation, Key: consumer.KeyField("/id"), Tenant: consumer.TenantField("/tenant"),
 		Source: h.broker.source(), Store: h.records, Handler: h.handler, Recovery: h.recovery,
-		Workers: int(h.handlers), Logger: slog.New(slog.DiscardHandler),
+		Workers: int(h.handlers), Logger: slog.New(slog.NewTextHandler(h.logs, nil)),
 		Dedupe: dedupe.Config{Sender: h.sender, MaxAttempts: h.attempts},
 	}
 }
@@ -187,6 +188,7 @@ func (h *harness) tick() {
 	for _, p := range h.processes {
 		p.report(h)
 	}
+	h.logs.Publish(h.cloudWatch)
 	if q, ok := h.broker.(*sqsQueue); ok {
 		q.metrics.Publish(h.cloudWatch, h.sent)
 	}

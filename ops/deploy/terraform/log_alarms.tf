@@ -1,0 +1,73 @@
+# Alarms on the workers' logs: see docs/observability.md#alerts-without-prometheus. They work with any queue.
+# A filter on plain text cannot set dimensions, so each log group gets its own namespace.
+# https://docs.aws.amazon.com/AmazonCloudWatch/latest/logs/FilterAndPatternSyntax.html
+locals {
+  all_log_groups = merge(var.log_groups, {
+    for name in keys(local.functions) : "${name}-function" => aws_cloudwatch_log_group.function[name].name
+  })
+}
+
+# Lambda functions don't need this filter, because function_alarms.tf covers the same problems.
+resource "aws_cloudwatch_log_metric_filter" "needs_attention" {
+  for_each = var.log_groups
+
+  name           = "${var.table_name}-needs-attention-${each.key}"
+  log_group_name = each.value
+  pattern        = "claimonce_needs_attention"
+
+  metric_transformation {
+    namespace = "claimonce/${var.table_name}/${each.key}"
+    name      = "NeedsAttentionLines"
+    value     = "1"
+  }
+}
+
+# Every worker logs the line once a minute. The window is long enough to keep the alarm active during a restart.
+resource "aws_cloudwatch_metric_alarm" "log_needs_attention" {
+  for_each = var.log_groups
+
+  alarm_name          = "${var.table_name}-log-needs-attention-${each.key}"
+  alarm_description   = "An operation may not finish without an operator. Search ${each.value} for claimonce_needs_attention. Runbook: docs/runbooks.md#claimonceneedsattention"
+  namespace           = aws_cloudwatch_log_metric_filter.needs_attention[each.key].metric_transformation[0].namespace
+  metric_name         = "NeedsAttentionLines"
+  statistic           = "Sum"
+  period              = 60
+  evaluation_periods  = 15
+  datapoints_to_alarm = 5
+  comparison_operator = "GreaterThanThreshold"
+  threshold           = 0
+  treat_missing_data  = "notBreaching"
+  alarm_actions       = var.alarm_actions
+  ok_actions          = var.alarm_actions
+}
+
+resource "aws_cloudwatch_log_metric_filter" "failing" {
+  for_each = local.all_log_groups
+
+  name           = "${var.table_name}-failing-${each.key}"
+  log_group_name = each.value
+  pattern        = "claimonce_operations_failing"
+
+  metric_transformation {
+    namespace = "claimonce/${var.table_name}/${each.key}"
+    name      = "FailingLines"
+    value     = "1"
+  }
+}
+
+# There are no ok_actions, because each operation is logged only once and may still be failing when the alarm clears.
+resource "aws_cloudwatch_metric_alarm" "log_failing" {
+  for_each = local.all_log_groups
+
+  alarm_name          = "${var.table_name}-log-failing-${each.key}"
+  alarm_description   = "Many operations keep failing, although others may succeed. Read the errors in ${each.value}. Runbook: docs/runbooks.md#claimonceoperationsfailing"
+  namespace           = aws_cloudwatch_log_metric_filter.failing[each.key].metric_transformation[0].namespace
+  metric_name         = "FailingLines"
+  statistic           = "Sum"
+  period              = 1800
+  evaluation_periods  = 1
+  comparison_operator = "GreaterThanOrEqualToThreshold"
+  threshold           = 10
+  treat_missing_data  = "notBreaching"
+  alarm_actions       = var.alarm_actions
+}

@@ -1,0 +1,193 @@
+//go:build long
+
+package alerts_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/alarmtest"
+	"github.com/claimonce/claimonce/localstack/awstest"
+)
+
+// This file tests deployments that have CloudWatch but no Prometheus.
+
+const (
+	attentionAlarm = "log-needs-attention"
+	failingAlarm   = "log-failing"
+)
+
+// wantAlarm requires the alarm to fire within the given number of minutes, and to keep firing.
+func wantAlarm(t *testing.T, rec recording, alarm string, minutes int) {
+	t.Helper()
+	fired := rec.alarms[alarm]
+	if len(fired) == 0 || fired[0] <= warmUp || fired[0] > rec.from+minutes || len(fired) <= rec.minutes-fired[0] {
+		t.Fatalf("got alarms at %v, want %s from minute %d", rec.alarms, alarm, rec.from+minutes)
+	}
+	t.Logf("%s fired in minute %d of the incident", alarm, fired[0]-warmUp)
+}
+
+func TestLogAlarmsPageWithoutPrometheus(t *testing.T) {
+	t.Parallel()
+	for name, alarm := range map[string]string{
+		"An outcome is unknown, and only an operator can tell": attentionAlarm,
+		"An outcome is unknown, and the lookup function fails": attentionAlarm,
+		"An operation's worker and message are both gone":      attentionAlarm,
+		"One operation's outbox messages are unsent":           attentionAlarm,
+		"The attention list cannot be read":                    attentionAlarm,
+		"The store is down":                                    attentionAlarm,
+		"The provider is down for one tenant":                  failingAlarm,
+		"Every message fails":                                  failingAlarm,
+		"Many jobs use up their attempts, while most succeed":  failingAlarm,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			wantAlarm(t, record(t, onSQS, incidents[name], table(t)[name], 30+keepFiringFor), alarm, 30)
+		})
+	}
+}
+
+func TestLogAlarmKeepsFiringAcrossRestartsOnAnIdleQueue(t *testing.T) {
+	t.Parallel()
+	wantAlarm(t, record(t, onSQS, scenario{
+		prepare: func(w *harness) { w.recovery = dedupe.AtMostOnce() },
+		begin:   sendOnly(timesOut),
+		each: func(w *harness) {
+			switch w.minute % 20 {
+			case 10:
+				w.stopAll()
+			case 15:
+				w.start()
+			}
+		},
+	}, row{}, 90), attentionAlarm, 10)
+}
+
+func TestLogAlarmPagesForAPartialOutage(t *testing.T) {
+	t.Parallel()
+	for _, on := range []platform{onSQS, onLambda} {
+		t.Run(platforms[on], func(t *testing.T) {
+			t.Parallel()
+			rec := record(t, on, scenario{each: func(w *harness) { w.send(8, "globex", fails) }}, row{}, 30)
+			wantAlarm(t, rec, failingAlarm, 20)
+		})
+	}
+}
+
+func TestLogAlarmPagesBeforeALowReceiveLimitIsReached(t *testing.T) {
+	t.Parallel()
+	wantAlarm(t, record(t, onSQS, scenario{
+		prepare: func(w *harness) {
+			policy := `{"deadLetterTargetArn":"arn:aws:sqs:us-east-1:000000000000:refunds-dlq","maxReceiveCount":6}`
+			q, _ := w.broker.(*sqsQueue)
+			must(q.client.SetQueueAttributes(w.t.Context(), &awssqs.SetQueueAttributesInput{
+				QueueUrl: &q.url, Attributes: map[string]string{"RedrivePolicy": policy},
+			}))
+		},
+		each: func(w *harness) { w.send(8, "globex", fails) },
+	}, row{}, 30), failingAlarm, 30)
+}
+
+func TestLogAlarmsIgnoreOrdinaryFailures(t *testing.T) {
+	t.Parallel()
+	postpone := func(_ context.Context, r refund) error {
+		if r.Fault == "" {
+			return nil
+		}
+		return dedupe.RetryAfter(errBroken, time.Minute)
+	}
+	found := func(context.Context, reconcile.Query) (string, bool, error) { return "re_1", true, nil }
+	for name, p := range map[string]scenario{
+		"ten poison messages": {begin: func(w *harness) { w.send(10, "acme", fails) }},
+		"a trickle of poison messages on a busy queue": {each: func(w *harness) {
+			w.traffic = 50
+			w.send(w.minute%2, "acme", fails)
+		}},
+		"postponed jobs": {
+			prepare: func(w *harness) {
+				w.recovery = dedupe.AtLeastOnce()
+				w.handler = consumer.Job(postpone)
+			},
+			begin: func(w *harness) { w.send(30, "acme", fails) },
+		},
+		"timeouts that a lookup resolves": {
+			prepare: func(w *harness) { w.recovery = reconcile.Lookup(time.Minute, found) },
+			each:    func(w *harness) { w.send(1, "acme", timesOut) },
+		},
+	} {
+		for _, on := range []platform{onSQS, onLambda} {
+			t.Run(name+"/"+platforms[on], func(t *testing.T) {
+				t.Parallel()
+				rec := record(t, on, p, row{}, 40)
+				if rec.alarms[attentionAlarm] != nil || rec.alarms[failingAlarm] != nil {
+					t.Errorf("got alarms at minutes %v, want no log alarm", rec.alarms)
+				}
+			})
+		}
+	}
+}
+
+// ticketMinutes returns the minutes after start in which the alarm began to fire, which is when CloudWatch notifies.
+func ticketMinutes(t *testing.T, name string, m alarmtest.SamplesByMetric, start time.Time, minutes int) (at []int) {
+	t.Helper()
+	alarm := alarmtest.ReadTerraformAlarms(t, "alarms.tf", "throttled")[name]
+	fired := alarm.Fires(m, start)
+	for minute := 1; minute <= minutes; minute++ {
+		fires := alarm.Fires(m, start.Add(time.Duration(minute)*time.Minute))
+		if fires && !fired {
+			at = append(at, minute)
+		}
+		fired = fires
+	}
+	return at
+}
+
+func TestOldDeadLetterDoesNotHideANewOne(t *testing.T) {
+	t.Parallel()
+	for name, denied := range map[string]bool{"sent by the worker": false, "moved by SQS": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			rec := record(t, onSQS, scenario{
+				prepare: func(w *harness) { w.send(1, "acme", declined) },
+				begin: func(w *harness) {
+					deny := awstest.FailBefore("SendMessage", 403, "AccessDenied")
+					deny.Match = func(c awstest.Call) bool { return denied && strings.Contains(string(c.Body), "-dlq") }
+					q, _ := w.broker.(*sqsQueue)
+					q.metrics.Server.Inject(deny)
+					w.sendMalformed(1)
+				},
+			}, row{}, 60)
+			got := ticketMinutes(t, "new_dead_letters", rec.cloudWatch, rec.ended.Add(-time.Hour), 60)
+			t.Logf("tickets at minutes %v", got)
+			if len(got) != 1 {
+				t.Error("want one ticket")
+			}
+		})
+	}
+}
+
+func TestRemainingDeadLettersOpenATicketDaily(t *testing.T) {
+	t.Parallel()
+	const day = 24 * 60
+	var midnight time.Time
+	metrics := alarmtest.SamplesByMetric{}
+	for minute := 0; minute <= 2*day; minute += 5 {
+		at := midnight.Add(time.Duration(minute) * time.Minute)
+		metrics.Add(alarmtest.DeadLetters+"ApproximateNumberOfMessagesVisible", at, 1)
+	}
+	got := ticketMinutes(t, "dead_letters", metrics, midnight, 2*day)
+	if want := []int{365, day + 365}; !slices.Equal(got, want) {
+		t.Errorf("got reminders at minutes %v, want %v", got, want)
+	}
+	if got := ticketMinutes(t, "new_dead_letters", metrics, midnight, 2*day); got != nil {
+		t.Errorf("got tickets for new dead letters at minutes %v, want none", got)
+	}
+}
