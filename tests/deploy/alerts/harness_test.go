@@ -61,6 +61,8 @@ const (
 	caught      = "caught"      // The bank declines, and the handler returns nil.
 	fallback    = "fallback"    // The bank declines, and a second step pays.
 	limited     = "limited"     // The bank is unavailable and asks for a retry after two minutes.
+	flaky       = "flaky"       // The first three attempts fail.
+	postponed   = "postponed"   // The refund is not due yet, so the handler asks for a retry after an hour.
 	slow        = "slow"        // The request takes 15 seconds.
 )
 
@@ -131,6 +133,12 @@ func (h *harness) handle(ctx context.Context, op *dedupe.Operation, r refund) (s
 			return "", dedupe.RetryAfter(dedupe.Unavailable(errBroken), 2*time.Minute)
 		case declined, caught, fallback:
 			return "", dedupe.Permanent(errBroken)
+		case flaky:
+			if op.Attempt() <= 3 {
+				return "", dedupe.NotCommitted(errBroken)
+			}
+		case postponed:
+			return "", dedupe.RetryAfter(dedupe.NotCommitted(errBroken), time.Hour)
 		case slow:
 			time.Sleep(15 * time.Second)
 		}
@@ -154,6 +162,9 @@ func (h *harness) runJobs() {
 	h.recovery = dedupe.AtLeastOnce()
 	h.attempts = 1
 	h.handler = consumer.Job(func(_ context.Context, r refund) error {
+		if r.Fault == declined {
+			return dedupe.Permanent(errBroken)
+		}
 		if r.Fault != "" {
 			return errBroken
 		}

@@ -31,6 +31,7 @@ import (
 // A process simulates either a container or a Lambda function with its triggers.
 type process struct {
 	instance string
+	labels   []string             // target labels other than job and instance
 	worker   *consumer.Consumer   // set only for a container that runs a consumer
 	registry *prometheus.Registry // set only for a container
 	printed  *bufio.Reader        // standard output; set only for a Lambda function
@@ -185,7 +186,7 @@ func (p *process) scrape(w *harness) {
 			if m.GetHistogram() != nil {
 				continue // No alert uses histograms.
 			}
-			labels := []string{`job="refunds"`, fmt.Sprintf("instance=%q", p.instance)}
+			labels := append([]string{`job="refunds"`, fmt.Sprintf("instance=%q", p.instance)}, p.labels...)
 			if w.scalesToZero {
 				labels = append(labels, `scales_to_zero="true"`)
 			}
