@@ -7,15 +7,16 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/store"
 )
 
 // This file writes the log lines that deployments without Prometheus alert on.
 
 // Users' alerts search the log for these tokens, so they must never change. Each is a single word that every log format
-// prints unchanged.
+// prints unchanged. They are also the names of the corresponding Prometheus alerts and runbooks.
 const (
-	alertNeedsAttention = "claimonce_needs_attention"
-	alertFailing        = "claimonce_operations_failing"
+	alertNeedsAttention = "ClaimonceNeedsAttention"
+	alertFailing        = "ClaimonceOperationsFailing"
 )
 
 // These limits match the Prometheus rules and the Lambda alarms.
@@ -28,14 +29,15 @@ const (
 
 // An alertLogger repeats a line for as long as a problem lasts, so that the alert keeps firing until it is fixed.
 type alertLogger struct {
-	c                       *Consumer
-	startedAt, providerUpAt time.Time
+	c            *Consumer
+	startedAt    time.Time
+	providerUpAt time.Time // the last check that found no provider outage
 }
 
 func (a *alertLogger) logProblems(ctx context.Context) {
 	h := a.c.Health()
 	if text := a.describeBacklog(&h); text != "" {
-		a.c.log.ErrorContext(ctx, text, "alert", alertNeedsAttention, "waiting", h.Backlog.NeedsAttention)
+		a.c.log.ErrorContext(ctx, text, "alert", alertNeedsAttention, "listed", h.Backlog.NeedsAttention)
 	}
 	if h.ProviderErr == nil {
 		a.providerUpAt = time.Now()
@@ -63,32 +65,52 @@ func (a *alertLogger) describeBacklog(h *Health) string {
 
 func isOlderThan(t time.Time, age time.Duration) bool { return !t.IsZero() && time.Since(t) > age }
 
-// persistentAttempt returns the attempt at which a failure no longer looks transient. With the default backoff, the
-// tenth starts four to nine minutes after the first.
-func (t *deliveryTask) persistentAttempt() int {
-	const usual = 10
+// logPersistentFailure logs an operation that keeps failing, unless such operations are rare. The line has no key,
+// because it follows the "handler failed" line, which does.
+func (t *deliveryTask) logPersistentFailure(r *engine.RunResult) {
+	switch {
+	case r.MessageOutcome() == engine.MessageCompleted:
+		t.route.failures.addSuccess()
+	case t.isPersistentFailure(r) && t.route.failures.addFailure():
+		t.route.log.ErrorContext(t.Context(), "several operations keep failing", "alert", alertFailing)
+	}
+}
+
+// isPersistentFailure reports whether r is the failure at which its operation starts to count toward the alert. It
+// picks a single run, so that the alert counts operations, however many workers retry them.
+func (t *deliveryTask) isPersistentFailure(r *engine.RunResult) bool {
+	kind := engine.FailureKindOf(r.HandlerErr)
+	switch {
+	case kind == engine.FailureNone, t.Interrupted():
+		return false
+	case r.State == store.StateUnknown: // Without lookups there is no retry, and the backlog reports the operation.
+		return t.route.hasLookups && t.op.Attempt() == t.persistentAttempt(r)
+	case r.State != store.StateRetryable:
+		return false
+	case kind == engine.FailureUnavailable && !r.Record.Retry.UnavailableSince.IsZero():
+		// An outage uses no attempts, so measure its duration instead.
+		return t.op.IsFirstClaimAfter(r.Record.Retry.UnavailableSince.Add(maxOutageAge))
+	}
+	return t.op.Attempt() == t.persistentAttempt(r)
+}
+
+// persistentAttempt returns the attempt at which a failure like r no longer looks transient, which is after roughly
+// five minutes of retries.
+func (t *deliveryTask) persistentAttempt(r *engine.RunResult) int {
+	var attempt int
+	switch {
+	case r.State != store.StateUnknown:
+		attempt = 10 // With the default backoff, it starts four to nine minutes after the first.
+	case r.Record.Recovery.MaxLatency < 5*time.Minute:
+		attempt = 3 // Each retry waits for a lookup, which runs about two minutes after maxLatency has passed.
+	default:
+		attempt = 2
+	}
 	limit := t.ReceiveBudget().Limit
 	if limit >= 5 { // Don't wait for the last delivery, which can be delayed by an hour.
 		limit--
 	}
-	return min(usual, cmp.Or(limit, usual), t.route.engine.Rules().MaxAttempts)
-}
-
-// logPersistentFailure logs an operation that keeps failing, unless such operations are rare. It considers only one
-// attempt of each operation, so an alert that counts the lines counts operations, however many workers retry them.
-func (t *deliveryTask) logPersistentFailure(r *engine.RunResult) {
-	result := r.MessageOutcome()
-	if result == engine.MessageCompleted {
-		t.route.failures.addSuccess()
-		return
-	}
-	failed := result == engine.MessageRetry || result == engine.MessageExhausted
-	if !failed || r.RetryAfter > 0 || r.Unavailable || t.Interrupted() {
-		return
-	}
-	if t.op.Attempt() == t.persistentAttempt() && t.route.failures.addFailure() {
-		t.route.log.ErrorContext(t.Context(), "several operations keep failing", "alert", alertFailing, t.KeyAttr())
-	}
+	return min(attempt, cmp.Or(limit, attempt), t.route.engine.Rules().MaxAttempts)
 }
 
 // A failureBucket is a leaky bucket that persistent failures fill and successes drain. It keeps a busy queue's

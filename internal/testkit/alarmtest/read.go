@@ -16,7 +16,7 @@ import (
 // resources named in skip are omitted.
 //
 // It is not a full HCL parser and relies on the layout that terraform fmt produces. Every argument that affects when an
-// alarm fires must be a literal or a variable.
+// alarm fires must be a literal or a variable, or depend only on whether ticket_actions is set. It is assumed to be.
 func ReadTerraformAlarms(t *testing.T, file string, skip ...string) map[string]Alarm {
 	t.Helper()
 	r := terraformAlarmParser{t: t, defaults: map[string]string{}}
@@ -47,6 +47,8 @@ var (
 	argumentLine    = regexp.MustCompile(`^(\w+) += (.*?)(?: +# [^"]*)?$`)
 	headerLine      = regexp.MustCompile(`^\w+(?: "(\w+)")* \{$`)
 	variablePattern = regexp.MustCompile(`^var\.\w+$|\$\{var\.\w+\}`)
+	// withoutTickets matches the condition and the branch that applies if ticket_actions is not set.
+	withoutTickets = regexp.MustCompile(`^var\.ticket_actions == null \? \S+ : `)
 )
 
 func parseHCLFile(t *testing.T, file string) *hclBlock {
@@ -74,7 +76,7 @@ func parseHCL(text string) *hclBlock {
 		}
 		open = open[:depth+1]
 		if m := argumentLine.FindStringSubmatch(line); m != nil {
-			open[depth].arguments[m[1]] = m[2]
+			open[depth].arguments[m[1]] = withoutTickets.ReplaceAllString(m[2], "")
 		}
 		if m := headerLine.FindStringSubmatch(line); m != nil {
 			inner := &hclBlock{header: line, name: m[1], arguments: map[string]string{}}

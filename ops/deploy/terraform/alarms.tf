@@ -125,7 +125,7 @@ resource "aws_cloudwatch_metric_alarm" "in_flight" {
 }
 
 # Compares dead letters with all deleted messages, since a worker deletes each message after dead-lettering it. This
-# alarm can fire even while old messages keep the dead_letters alarm active.
+# alarm can fire even while old messages keep the dead_letters alarm active. It misses the messages that SQS moves.
 resource "aws_cloudwatch_metric_alarm" "messages_rejected" {
   for_each = var.queues
 
@@ -165,24 +165,26 @@ resource "aws_cloudwatch_metric_alarm" "messages_rejected" {
   }
 }
 
-# CloudWatch notifies only when an alarm changes state, so this alarm clears after 05:00 UTC and fires again at 06:00
-# if any dead letters remain. It has no ok_actions, because clearing doesn't mean that the queue is empty.
+# CloudWatch notifies only when an alarm changes state. If ticket_actions is set, this alarm therefore clears after
+# 05:00 UTC and fires again at 06:00 while any dead letters remain. It then sends no OK, because clearing doesn't mean
+# that the queue is empty. Without ticket_actions it doesn't repeat, or one declined payment would page every morning.
 # https://docs.aws.amazon.com/AmazonCloudWatch/latest/monitoring/using-metric-math.html
 resource "aws_cloudwatch_metric_alarm" "dead_letters" {
   for_each = var.queues
 
   alarm_name          = "${var.table_name}-dead-letters-${each.key}"
-  alarm_description   = "The dead-letter queue has messages. This alarm repeats daily until it is empty. Runbook: docs/runbooks.md#claimoncedeadletters"
+  alarm_description   = "The dead-letter queue has messages. Never purge it to clear this alarm. Runbook: docs/runbooks.md#claimoncedeadletters"
   evaluation_periods  = 3
   datapoints_to_alarm = 1 # HOUR has a value even for a period whose metric hasn't arrived yet.
   comparison_operator = "GreaterThanThreshold"
   threshold           = 0
   treat_missing_data  = "notBreaching"
   alarm_actions       = local.ticket_actions
+  ok_actions          = var.ticket_actions == null ? var.alarm_actions : []
 
   metric_query {
     id          = "waiting"
-    expression  = "IF(HOUR(visible) == 5, 0, visible)"
+    expression  = var.ticket_actions == null ? "visible" : "IF(HOUR(visible) == 5, 0, visible)"
     return_data = true
   }
   metric_query {
@@ -203,13 +205,14 @@ resource "aws_cloudwatch_metric_alarm" "new_dead_letters" {
   for_each = var.queues
 
   alarm_name          = "${var.table_name}-new-dead-letters-${each.key}"
-  alarm_description   = "More messages were dead-lettered. Runbook: docs/runbooks.md#claimoncedeadletters"
+  alarm_description   = "More messages were dead-lettered. They are still in the queue when this alarm clears. Runbook: docs/runbooks.md#claimoncedeadletters"
   evaluation_periods  = 3
   datapoints_to_alarm = 1
   comparison_operator = "GreaterThanThreshold"
   threshold           = 0
   treat_missing_data  = "notBreaching"
   alarm_actions       = local.ticket_actions
+  ok_actions          = local.ticket_actions
 
   metric_query {
     id          = "growth"

@@ -13,7 +13,7 @@ resource "aws_cloudwatch_log_metric_filter" "needs_attention" {
 
   name           = "${var.table_name}-needs-attention-${each.key}"
   log_group_name = each.value
-  pattern        = "claimonce_needs_attention"
+  pattern        = "ClaimonceNeedsAttention"
 
   metric_transformation {
     namespace = "claimonce/${var.table_name}/${each.key}"
@@ -27,7 +27,7 @@ resource "aws_cloudwatch_metric_alarm" "log_needs_attention" {
   for_each = var.log_groups
 
   alarm_name          = "${var.table_name}-log-needs-attention-${each.key}"
-  alarm_description   = "An operation may not finish without an operator. Search ${each.value} for claimonce_needs_attention. Runbook: docs/runbooks.md#claimonceneedsattention"
+  alarm_description   = "An operation may not finish without an operator. Search ${each.value} for ClaimonceNeedsAttention. Runbook: docs/runbooks.md#claimonceneedsattention"
   namespace           = aws_cloudwatch_log_metric_filter.needs_attention[each.key].metric_transformation[0].namespace
   metric_name         = "NeedsAttentionLines"
   statistic           = "Sum"
@@ -46,7 +46,7 @@ resource "aws_cloudwatch_log_metric_filter" "failing" {
 
   name           = "${var.table_name}-failing-${each.key}"
   log_group_name = each.value
-  pattern        = "claimonce_operations_failing"
+  pattern        = "ClaimonceOperationsFailing"
 
   metric_transformation {
     namespace = "claimonce/${var.table_name}/${each.key}"
@@ -60,7 +60,7 @@ resource "aws_cloudwatch_metric_alarm" "log_failing" {
   for_each = local.all_log_groups
 
   alarm_name          = "${var.table_name}-log-failing-${each.key}"
-  alarm_description   = "Many operations keep failing, although others may succeed. Read the errors in ${each.value}. Runbook: docs/runbooks.md#claimonceoperationsfailing"
+  alarm_description   = "Many operations keep failing, although others may succeed. Read the errors in ${each.value}. This alarm sends no OK, so close its incident by hand. Runbook: docs/runbooks.md#claimonceoperationsfailing"
   namespace           = aws_cloudwatch_log_metric_filter.failing[each.key].metric_transformation[0].namespace
   metric_name         = "FailingLines"
   statistic           = "Sum"

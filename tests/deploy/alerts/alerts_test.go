@@ -105,28 +105,35 @@ func TestEveryCoverageRowHasAScenario(t *testing.T) {
 func TestEveryIncidentPagesWithinItsDeadline(t *testing.T) {
 	t.Parallel()
 	for name, r := range table(t) {
-		for on, promise := range r.promises {
-			t.Run(name+"/"+platforms[on], func(t *testing.T) {
+		for c, promise := range r.promises {
+			t.Run(name+"/"+c.name, func(t *testing.T) {
 				t.Parallel()
 				if promise.isPrometheus() {
 					needPromtool(t)
 				}
-				rec := record(t, on, incidents[name], r, promise.minutes+keepFiringFor)
+				rec := record(t, c.on, incidents[name], r, promise.minutes+keepFiringFor)
 				deadline := rec.from + promise.minutes
 				t.Logf("the alert deadline is measured from minute %d of the incident", rec.from-warmUp)
 				if promise.isPrometheus() {
 					evaluate(t, rec, noPageUntil(warmUp), pages(promise.alert, deadline, rec.minutes))
 					return
 				}
-				fired := rec.alarms[promise.alert]
-				for minute := deadline; minute <= rec.minutes; minute++ {
-					if !slices.Contains(fired, minute) || fired[0] <= warmUp {
-						t.Fatalf("got alarms at %v, want %s from minute %d", rec.alarms, promise.alert, deadline)
-					}
-				}
+				wantAlarm(t, rec, promise.alert, promise.minutes)
 			})
 		}
 	}
+}
+
+// wantAlarm requires a CloudWatch alarm to fire within the given number of minutes, and to keep firing.
+func wantAlarm(t *testing.T, rec recording, alarm string, minutes int) {
+	t.Helper()
+	fired, deadline := rec.alarms[alarm], rec.from+minutes
+	for minute := deadline; minute <= rec.minutes; minute++ {
+		if !slices.Contains(fired, minute) || fired[0] <= warmUp {
+			t.Fatalf("got alarms at %v, want %s from minute %d", rec.alarms, alarm, deadline)
+		}
+	}
+	t.Logf("%s fired in minute %d of the incident", alarm, fired[0]-warmUp)
 }
 
 func TestNormalOperationDoesNotPage(t *testing.T) {

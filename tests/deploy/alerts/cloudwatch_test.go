@@ -5,7 +5,6 @@ package alerts_test
 import (
 	"context"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -15,45 +14,14 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/alarmtest"
-	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
-// This file tests deployments that have CloudWatch but no Prometheus.
+// This file tests deployments that have CloudWatch but no Prometheus, beyond the rows of the coverage table.
 
 const (
 	attentionAlarm = "log-needs-attention"
 	failingAlarm   = "log-failing"
 )
-
-// wantAlarm requires the alarm to fire within the given number of minutes, and to keep firing.
-func wantAlarm(t *testing.T, rec recording, alarm string, minutes int) {
-	t.Helper()
-	fired := rec.alarms[alarm]
-	if len(fired) == 0 || fired[0] <= warmUp || fired[0] > rec.from+minutes || len(fired) <= rec.minutes-fired[0] {
-		t.Fatalf("got alarms at %v, want %s from minute %d", rec.alarms, alarm, rec.from+minutes)
-	}
-	t.Logf("%s fired in minute %d of the incident", alarm, fired[0]-warmUp)
-}
-
-func TestLogAlarmsPageWithoutPrometheus(t *testing.T) {
-	t.Parallel()
-	for name, alarm := range map[string]string{
-		"An outcome is unknown, and only an operator can tell": attentionAlarm,
-		"An outcome is unknown, and the lookup function fails": attentionAlarm,
-		"An operation's worker and message are both gone":      attentionAlarm,
-		"One operation's outbox messages are unsent":           attentionAlarm,
-		"The attention list cannot be read":                    attentionAlarm,
-		"The store is down":                                    attentionAlarm,
-		"The provider is down for one tenant":                  failingAlarm,
-		"Every message fails":                                  failingAlarm,
-		"Many jobs use up their attempts, while most succeed":  failingAlarm,
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			wantAlarm(t, record(t, onSQS, incidents[name], table(t)[name], 30+keepFiringFor), alarm, 30)
-		})
-	}
-}
 
 func TestLogAlarmKeepsFiringAcrossRestartsOnAnIdleQueue(t *testing.T) {
 	t.Parallel()
@@ -69,17 +37,6 @@ func TestLogAlarmKeepsFiringAcrossRestartsOnAnIdleQueue(t *testing.T) {
 			}
 		},
 	}, row{}, 90), attentionAlarm, 10)
-}
-
-func TestLogAlarmPagesForAPartialOutage(t *testing.T) {
-	t.Parallel()
-	for _, on := range []platform{onSQS, onLambda} {
-		t.Run(platforms[on], func(t *testing.T) {
-			t.Parallel()
-			rec := record(t, on, scenario{each: func(w *harness) { w.send(8, "globex", fails) }}, row{}, 30)
-			wantAlarm(t, rec, failingAlarm, 20)
-		})
-	}
 }
 
 func TestLogAlarmPagesBeforeALowReceiveLimitIsReached(t *testing.T) {
@@ -158,17 +115,18 @@ func TestOldDeadLetterDoesNotHideANewOne(t *testing.T) {
 			rec := record(t, onSQS, scenario{
 				prepare: func(w *harness) { w.send(1, "acme", declined) },
 				begin: func(w *harness) {
-					deny := awstest.FailBefore("SendMessage", 403, "AccessDenied")
-					deny.Match = func(c awstest.Call) bool { return denied && strings.Contains(string(c.Body), "-dlq") }
-					q, _ := w.broker.(*sqsQueue)
-					q.metrics.Server.Inject(deny)
+					if denied {
+						w.denyDeadLetters()
+					}
 					w.sendMalformed(1)
 				},
 			}, row{}, 60)
 			got := ticketMinutes(t, "new_dead_letters", rec.cloudWatch, rec.ended.Add(-time.Hour), 60)
-			t.Logf("tickets at minutes %v", got)
-			if len(got) != 1 {
-				t.Error("want one ticket")
+			if len(got) != 1 || got[0] > 5 {
+				t.Errorf("got tickets at minutes %v, want one within five minutes", got)
+			}
+			if *promtool != "" {
+				evaluate(t, rec, countsOneDeadLetter("body_malformed", warmUp+5))
 			}
 		})
 	}

@@ -62,6 +62,7 @@ const (
 	fallback    = "fallback"    // The bank declines, and a second step pays.
 	limited     = "limited"     // The bank is unavailable and asks for a retry after two minutes.
 	flaky       = "flaky"       // The first three attempts fail.
+	lostOnce    = "lost"        // The first request times out without reaching the bank.
 	postponed   = "postponed"   // The refund is not due yet, so the handler asks for a retry after an hour.
 	slow        = "slow"        // The request takes 15 seconds.
 )
@@ -83,6 +84,9 @@ type harness struct {
 	traffic int    // messages sent per minute
 	fault   string // fault injected into the regular traffic
 	sent    int
+	// stream lists the faults of further messages, which are spread evenly over each minute. Unlike a burst, they leave
+	// no long gap without a success.
+	stream []string
 
 	processes    []*process
 	scalesToZero bool
@@ -136,6 +140,10 @@ func (h *harness) handle(ctx context.Context, op *dedupe.Operation, r refund) (s
 		case flaky:
 			if op.Attempt() <= 3 {
 				return "", dedupe.NotCommitted(errBroken)
+			}
+		case lostOnce:
+			if op.Attempt() == 1 {
+				return "", context.DeadlineExceeded
 			}
 		case postponed:
 			return "", dedupe.RetryAfter(dedupe.NotCommitted(errBroken), time.Hour)
@@ -194,7 +202,12 @@ func (h *harness) sendBody(body string) {
 // tick sends one minute's traffic, advances the clock by a minute, and collects the metrics.
 func (h *harness) tick() {
 	h.send(h.traffic, "acme", h.fault)
-	time.Sleep(time.Minute)
+	end := time.Now().Add(time.Minute)
+	for _, fault := range h.stream {
+		h.send(1, "acme", fault)
+		time.Sleep(time.Minute / time.Duration(len(h.stream)))
+	}
+	time.Sleep(time.Until(end))
 	h.minute++
 	for _, p := range h.processes {
 		p.report(h)

@@ -47,6 +47,9 @@ func TestHarmlessRetriesDoNotPage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			rec := record(t, onSQS, p, row{}, 35)
+			if fired := rec.alarms[failingAlarm]; fired != nil {
+				t.Errorf("got %s at minutes %v, want no alarm", failingAlarm, fired)
+			}
 			evaluate(t, rec, noPageUntil(rec.minutes))
 		})
 	}
@@ -64,19 +67,29 @@ func TestDeadLettersMovedBySQSAreCountedOnce(t *testing.T) {
 		t.Run(reason, func(t *testing.T) {
 			t.Parallel()
 			rec := record(t, onSQS, scenario{prepare: p.prepare, begin: func(w *harness) {
-				deny := awstest.FailBefore("SendMessage", 403, "AccessDenied")
-				deny.Match = func(c awstest.Call) bool { return strings.Contains(string(c.Body), "-dlq") }
-				q, _ := w.broker.(*sqsQueue)
-				q.metrics.Server.Inject(deny)
+				w.denyDeadLetters()
 				p.begin(w)
 			}}, row{}, 4)
-			evaluate(t, rec, noPageUntil(rec.minutes), object{
-				"expr": `sum by (claimonce_reason) (claimonce_dead_letters_total)
-					and on (claimonce_reason) ALERTS{alertname="ClaimonceDeadLetters"}`,
-				"eval_time":   fmt.Sprint(rec.minutes, "m"),
-				"exp_samples": []object{{"labels": fmt.Sprintf("{claimonce_reason=%q}", reason), "value": 1}},
-			})
+			evaluate(t, rec, noPageUntil(rec.minutes), countsOneDeadLetter(reason, rec.minutes))
 		})
+	}
+}
+
+// denyDeadLetters takes away the permission to send to the dead-letter queue, so that SQS has to move the messages.
+func (h *harness) denyDeadLetters() {
+	deny := awstest.FailBefore("SendMessage", 403, "AccessDenied")
+	deny.Match = func(c awstest.Call) bool { return strings.Contains(string(c.Body), "-dlq") }
+	q, _ := h.broker.(*sqsQueue)
+	q.metrics.Server.Inject(deny)
+}
+
+// countsOneDeadLetter returns an assertion that the only open ticket at the given minute is for one dead letter.
+func countsOneDeadLetter(reason string, minute int) object {
+	return object{
+		"expr": `sum by (claimonce_reason) (claimonce_dead_letters_total)
+			and on (claimonce_reason) ALERTS{alertname="ClaimonceDeadLetters"}`,
+		"eval_time":   fmt.Sprint(minute, "m"),
+		"exp_samples": []object{{"labels": fmt.Sprintf("{claimonce_reason=%q}", reason), "value": 1}},
 	}
 }
 

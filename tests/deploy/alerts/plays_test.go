@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -57,7 +58,10 @@ var incidents = map[string]scenario{
 			}
 		},
 	},
-	"Every message fails": {begin: func(w *harness) { w.fault = fails }},
+	"Every message fails":                                                       {begin: func(w *harness) { w.fault = fails }},
+	"Half of ten operations a minute keep failing":                              halfOfTen(fails),
+	"Half of ten operations a minute find the provider unavailable":             halfOfTen(unavailable),
+	"Half of ten operations a minute keep timing out, and lookups find nothing": halfOfTen(timesOut),
 	"Every payment is declined, and the handler returns nil": {
 		begin: func(w *harness) { w.fault = caught },
 	},
@@ -131,6 +135,22 @@ var incidents = map[string]scenario{
 	},
 }
 
+// halfOfTen returns a scenario in which one tenant sends ten messages per minute, and every other one has the fault.
+func halfOfTen(fault string) scenario {
+	return scenario{
+		prepare: func(w *harness) {
+			w.recovery = reconcile.Lookup(2*time.Minute, findNothing)
+			w.traffic = 0
+			w.stream = make([]string, 10)
+		},
+		begin: func(w *harness) { w.stream = slices.Repeat([]string{fault, ""}, 5) },
+	}
+}
+
+func findNothing(context.Context, reconcile.Query) (id string, found bool, err error) {
+	return "", false, nil
+}
+
 // switchToService replaces the worker with a service that has no consumer.
 func switchToService(w *harness) *dedupe.Client {
 	w.stopAll()
@@ -167,6 +187,15 @@ var benignScenarios = map[string]scenario{
 		begin:   func(w *harness) { w.send(40, "acme", slow) },
 	},
 	"an outage of three minutes": {each: func(w *harness) { w.bankDown.Store(w.minute < warmUp+3) }},
+	"errors for three minutes": {each: func(w *harness) {
+		if w.minute < warmUp+3 {
+			w.send(10, "acme", flaky)
+		}
+	}},
+	"timeouts whose retry succeeds after a lookup": {
+		prepare: func(w *harness) { w.recovery = reconcile.Lookup(2*time.Minute, findNothing) },
+		begin:   func(w *harness) { w.stream = slices.Repeat([]string{lostOnce, "", ""}, 4) },
+	},
 	"some declined payments": {
 		begin: func(w *harness) { w.traffic = 5 },
 		each:  func(w *harness) { w.send(1, "acme", declined) },

@@ -1,0 +1,80 @@
+package consumer_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+)
+
+// Users' alerts search for these tokens, so never change them. The patterns match whole lines, which shows that the
+// lines contain no key, body or error text.
+const (
+	needsAttentionLine = `level=ERROR msg="operations are waiting for an operator; run claimonce list" ` +
+		`operation=refund alert=ClaimonceNeedsAttention listed=1\n`
+	failingLine = `level=ERROR msg="several operations keep failing" ` +
+		`operation=refund alert=ClaimonceOperationsFailing\n`
+)
+
+// failingConfig returns the configuration of a worker whose every request to the bank fails with err.
+func failingConfig(recovery dedupe.Recovery, err error, log *logBuffer) consumer.Config {
+	return consumer.Config{
+		Recovery: recovery, MaxAttempts: 50, Dedupe: dedupe.Config{LogRawKeys: true},
+		Handler: refundCall(func(string, string) (string, error) { return "", err }),
+		Logger:  slog.New(slog.NewTextHandler(log, nil)),
+	}
+}
+
+func TestStuckPaymentIsLoggedEveryMinuteAfterARestart(t *testing.T) {
+	t.Parallel()
+	withDeployEnv(t, func(t *testing.T, s *deployEnv) {
+		s.send()
+		s.runFor(time.Minute, failingConfig(dedupe.AtMostOnce(), context.DeadlineExceeded, &logBuffer{}))
+		log := &logBuffer{}
+		_, stop := s.start(failingConfig(dedupe.AtMostOnce(), errPlain, log))
+		defer stop()
+		elapse(5*time.Minute + 30*time.Second) // halfway between two lines
+		before := strings.Count(log.String(), "alert=")
+		elapse(10 * time.Minute)
+		wantLines(t, log, needsAttentionLine, before+10)
+	})
+}
+
+// Five operations fail, and the first two are tolerated.
+func TestEachFailingOperationIsLoggedOnce(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		err        error
+		maxLatency time.Duration
+		want       int
+	}{
+		"not committed":             {errBankBusy, time.Minute, 3},
+		"unavailable":               {dedupe.Unavailable(errPlain), time.Minute, 3},
+		"timeouts":                  {context.DeadlineExceeded, 2 * time.Minute, 3},
+		"timeouts and slow lookups": {context.DeadlineExceeded, 15 * time.Minute, 3},
+		"declined":                  {dedupe.Permanent(errPlain), time.Minute, 0},
+		"postponed":                 {dedupe.RetryAfter(errBankBusy, time.Minute), time.Minute, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			withDeployEnv(t, func(t *testing.T, s *deployEnv) {
+				for i := range 5 {
+					sendTo(s.queue, fmt.Sprint("refund-", i), `{}`)
+				}
+				log := &logBuffer{}
+				_, stop := s.start(failingConfig(reconcile.Lookup(c.maxLatency, s.bank.lookup), c.err, log))
+				defer stop()
+				elapse(3 * time.Minute)
+				wantLines(t, log, failingLine, 0)
+				elapse(22 * time.Minute)
+				wantLines(t, log, failingLine, c.want)
+			})
+		})
+	}
+}
