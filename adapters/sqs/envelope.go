@@ -34,9 +34,10 @@ type Envelope int
 // SNS unwraps notifications from an SNS topic. The notification's Message becomes the body, and its MessageAttributes
 // become the attributes. Its Timestamp is used as the send time if it is earlier than the SQS timestamp.
 //
-// If the idempotency key comes from an attribute, you can turn raw message delivery on or off at any time. Otherwise it
-// must be off. While it is on, SNS discards messages that have more than ten attributes. The SNS signature is not
-// verified, so use the queue's access policy to restrict who can send.
+// If the idempotency key comes from an attribute, the worker accepts messages with raw message delivery on or off.
+// Otherwise it must be off. Don't change that setting while you might roll back to a consumer that relies on it. While
+// it is on, SNS discards messages that have more than ten attributes. The SNS signature is not verified, so use the
+// queue's access policy to restrict who can send.
 //
 // https://docs.aws.amazon.com/sns/latest/dg/sns-message-and-json-formats.html#http-notification-json
 const SNS Envelope = 1

@@ -14,6 +14,8 @@
 //		"Filter": {"Prefix": "claimonce/expires/"}, "Expiration": {"Days": 31}
 //	}]}
 //
+// That command replaces all of the bucket's lifecycle rules, so include any existing rules in the configuration.
+//
 // Set Days to two more than the longest window or key TTL of any operation that uses the bucket. In a versioned bucket,
 // also add NoncurrentVersionExpiration, or the space is never freed.
 //
