@@ -15,8 +15,8 @@
 // # What a trail holds
 //
 // A trail has an [Entry] for every state change, operator decision and incident, and for every outcome that could not
-// be written to the store. [Config.AllEvents] adds all remaining events. The state changes made by outbox.SendTx and
-// outbox.Flush are not included.
+// be written to the store. [Config.AllEvents] adds all remaining events. The state changes made by postgres.SendTx,
+// dynamo.SendTx and outbox.Flush are not included.
 //
 // A trail never contains payloads or results. It contains raw keys, labels and error messages only if
 // [Config.IncludeDetails] is set. Otherwise keys are hashed, although hashing does not protect short or guessable keys.

@@ -42,8 +42,9 @@ type Config struct {
 	// By default a delivery continues the producer's trace.
 	NewRootSpans bool
 
-	// Logger receives an Info event for each state change (except those of outbox.SendTx and Flush) and each skipped
-	// duplicate. Set it to follow an operation through your logs. See docs/metrics.md for the fields.
+	// Logger receives an Info event for each state change (except those of postgres.SendTx, dynamo.SendTx and
+	// outbox.Flush) and each skipped duplicate. Set it to follow an operation through your logs. See docs/metrics.md
+	// for the fields.
 	//
 	// By default these events are not logged.
 	Logger *slog.Logger
