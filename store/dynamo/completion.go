@@ -85,8 +85,8 @@ func (pendingTransaction) Discard(context.Context) {}
 //
 // key is the transaction's idempotency key, so it is safe to call SendTx again after any error. If key was already used
 // within the client's Window, nothing is written and the error wraps [outbox.ErrDuplicate], [dedupe.ErrKeyReuse] (if
-// the messages differ) or [dedupe.ErrTerminated]. See [outbox.Stage] and [Store.CompareAndSwapWith] for other errors
-// and limits.
+// the messages differ in To, Operation, Key, Group or Body) or [dedupe.ErrTerminated]. See [outbox.Stage] and
+// [Store.CompareAndSwapWith] for other errors and limits.
 func SendTx(
 	ctx context.Context, client *dedupe.Client, writes []types.TransactWriteItem,
 	key store.Key, messages ...store.OutboxMessage,
