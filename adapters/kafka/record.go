@@ -59,6 +59,10 @@ const (
 	headerOverheadBytes = 40
 )
 
+// maxTimestampYear is the last year that the Claimonce-Sent header can hold. A later timestamp, such as one that its
+// producer set in microseconds, is treated as missing, because a forwarded copy would be rejected as malformed.
+const maxTimestampYear = 9999
+
 func newRecordCopy(r *kgo.Record) *recordCopy {
 	n := len(r.Key) + len(r.Value)
 	for _, h := range r.Headers {
@@ -68,7 +72,7 @@ func newRecordCopy(r *kgo.Record) *recordCopy {
 		offset: r.Offset, epoch: r.LeaderEpoch, size: n + recordOverheadBytes + headerOverheadBytes*len(r.Headers),
 	}
 	c.isControl = r.Attrs.IsControl()
-	if r.Timestamp.UnixMilli() > 0 {
+	if r.Timestamp.UnixMilli() > 0 && r.Timestamp.UTC().Year() <= maxTimestampYear {
 		c.timestamp = r.Timestamp
 	}
 	c.enqueuedAt = optionaltime.Earliest(c.timestamp, time.Now())

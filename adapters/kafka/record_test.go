@@ -1,0 +1,77 @@
+package kafka_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
+)
+
+func jobWithTimestampInMicroseconds() *kgo.Record {
+	r := job("k", "job-1", 0)
+	r.Timestamp = time.UnixMilli(time.Now().UnixMicro())
+	return r
+}
+
+func TestRecordDatedAfterTheYear9999IsRetried(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newFixture(t, 1)
+		x.kafka.Retry = "retry"
+		x.handle = func(_ context.Context, op *dedupe.Operation, _ *queue.Message) error {
+			if op.Attempt() == 1 {
+				return dedupe.RetryAfter(errors.New("later"), time.Minute)
+			}
+			return nil
+		}
+		x.start()
+		x.produce(jobWithTimestampInMicroseconds())
+		x.await("the retry has run", 2*time.Minute, func() bool { return len(x.ran()) == 1 })
+		basetest.WantEqual(t, "records in the retry topic", x.PartitionInfo("retry", 0).HighWatermark, 1)
+	})
+}
+
+func TestRecordDatedAfterTheYear9999IsRedriven(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newFixture(t, 1)
+		x.produce(jobWithTimestampInMicroseconds())
+		jobs := x.kafka.source()
+		rejection := queue.Settlement{Disposition: queue.DeadLettered, Reason: deadletter.MalformedBody}
+		_, err := jobs.Settle(t.Context(), takeAll(t, jobs)[0], rejection)
+		basetest.Must(t, errors.Join(err, jobs.Close(t.Context())))
+
+		cfg := x.kafka
+		cfg.Topic, cfg.DeadLetter, cfg.Group, cfg.Order = "dead", "work", "redrive", kafka.OrderNone
+		dead := cfg.source()
+		err = dead.Redrive(t.Context(), takeAll(t, dead)[0], "jobs")
+		basetest.Must(t, errors.Join(err, dead.Close(t.Context())))
+
+		x.start()
+		x.await("both records are committed", time.Minute, func() bool { return x.committed()[0] == 2 })
+		x.wantRanOnce(1)
+		basetest.WantEqual(t, "dead letters", len(x.dead()), 1)
+	})
+}
+
+// The year is counted in UTC, as it is in the header.
+func TestTimestampIsKeptUntilTheEndOfTheYear9999(t *testing.T) {
+	t.Parallel()
+	tooLate := time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC).In(time.FixedZone("west", -3600))
+	last := tooLate.Add(-time.Millisecond)
+	for timestamp, want := range map[time.Time]time.Time{last: last, tooLate: {}} {
+		_, _, got, err := kafka.ReadBack(kafka.CopyOf(&kgo.Record{Topic: "jobs", Timestamp: timestamp}, "g", "dead"))
+		if err != nil || !got.Equal(want) {
+			t.Errorf("%v: got %v and error %v, want %v", timestamp, got, err, want)
+		}
+	}
+}
