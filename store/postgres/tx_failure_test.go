@@ -184,6 +184,36 @@ func TestOwnCommitIsNotRepeatedIfHandlerHidesTheError(t *testing.T) {
 	})
 }
 
+// ErrTxDone is only a consequence of the commit, so it does not suggest that the function has rolled back.
+func TestOwnCommitIsNotRepeatedIfALaterStatementFails(t *testing.T) {
+	t.Parallel()
+	x := newFixture(t)
+	for range 2 {
+		_, _ = x.do(t, key, func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+			_, _ = postgres.SQLTx(ctx, op, stdlib.OpenDBFromPool(x.pool), func(tx *sql.Tx) (sql.Result, error) {
+				_, _ = tx.ExecContext(ctx, insertEntry, key.ID)
+				_ = tx.Commit()
+				return tx.ExecContext(ctx, "SELECT 1")
+			})
+			return 0, errInternal
+		})
+	}
+	x.wantEntries(t, 1)
+}
+
+func TestSQLTxFailsIfItsFunctionIgnoresAFailedStatement(t *testing.T) {
+	t.Parallel()
+	x := &outboxFixture{fixture: newFixture(t), t: t, useSQL: true}
+	x.attempt(store.StateRetryable, func(c handlerCalls) error {
+		err := c.book(func(exec func(string)) error { exec("SELECT 1/0"); return nil })
+		if err == nil {
+			t.Error("got no error from SQLTx, want one for the aborted transaction")
+		}
+		return err
+	})
+	x.wantEntries(t, 0)
+}
+
 // The message keeps the attempt from succeeding, but a retry would commit the entry again.
 func TestOwnCommitIsNotRepeatedBecauseOfMessageInFailedTx(t *testing.T) {
 	t.Parallel()
