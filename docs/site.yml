@@ -19,6 +19,7 @@ nav:
       - Testing on LocalStack: localstack.md
       - How it works: how-it-works.md
       - Guarantees: guarantees.md
+      - Limitations: limitations.md
   - Guides:
       - Idempotency keys: keys.md
       - Retries and dead letters: retries.md
