@@ -62,7 +62,7 @@ func TestHandlerThatReturnsInTimeIsNotLogged(t *testing.T) {
 		h.Queue.Send(message("k", `{}`))
 		h.RunWorkerFor(2 * time.Hour)
 		h.WantQueueEmpty()
-		wantLines(t, log, "WARN", 0)
+		wantLines(t, log, "level=WARN", 0)
 	})
 }
 

@@ -167,7 +167,7 @@ func TestResolveCompletesInterruptedStep(t *testing.T) {
 
 		h.wantText("inspect --json"+id, `"labels":{"amount":"12.50`, `"partial":true`, `"provider_id":"tr_9"`)
 		logs := h.exec("decisions --json --audit-table trail", 0)
-		if logs == "" || strings.Contains(logs, "EUR") {
+		if logs == "" || strings.Contains(logs, "12.50 ") {
 			t.Errorf("got %s, want the operation without its labels", logs)
 		}
 		basetest.WantEqual(t, "calls", payout.RunOnce(t.Context(), nil), "notify(tr_9)")

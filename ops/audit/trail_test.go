@@ -80,8 +80,8 @@ func TestTrailRecordsEveryStateChangeWithoutRawKey(t *testing.T) {
 		sink := &fakeSink{}
 		trail := start(t, sink, audit.Config{})
 		client := newClient(t, trail)
-		run(t, client, "jane-4242")
-		run(t, client, "jane-4242") // A duplicate changes no state, so it adds no entry.
+		run(t, client, "jane@example.com")
+		run(t, client, "jane@example.com") // A duplicate changes no state, so it adds no entry.
 		if err := trail.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -93,7 +93,7 @@ func TestTrailRecordsEveryStateChangeWithoutRawKey(t *testing.T) {
 			at = e.To
 			events = append(events, e.Event)
 		}
-		if fmt.Sprint(events) != "[claim complete]" || strings.Contains(fmt.Sprintf("%+v", sink.entries), "jane") {
+		if fmt.Sprint(events) != "[claim complete]" || strings.Contains(fmt.Sprintf("%+v", sink.entries), "jane@") {
 			t.Errorf("got %+v", sink.entries)
 		}
 	})

@@ -160,10 +160,19 @@ func (p BrowserPage) WantHTML(texts ...string) BrowserPage {
 	return p
 }
 
-// WantAbsent checks that the page does not contain the given text.
+// randomID matches revisions, row IDs and other tokens, which have at least 128 bits in base32 or base64.
+var randomID = regexp.MustCompile(`[\w-]{22,}`)
+
+// WantAbsent checks that the page does not contain the given text. A short text such as "IBAN" is ignored inside a
+// random ID, where it can appear by chance.
 func (p BrowserPage) WantAbsent(text string) BrowserPage {
 	p.t.Helper()
-	if strings.Contains(html.UnescapeString(p.Body), text) {
+	const maxShortText = 6
+	body := html.UnescapeString(p.Body)
+	if len(text) <= maxShortText {
+		body = randomID.ReplaceAllString(body, "…")
+	}
+	if strings.Contains(body, text) {
 		p.t.Errorf("%s: page unexpectedly contains %q", p.URL, text)
 	}
 	return p
