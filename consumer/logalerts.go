@@ -70,7 +70,7 @@ func isOlderThan(t time.Time, age time.Duration) bool { return !t.IsZero() && ti
 func (t *deliveryTask) logPersistentFailure(r *engine.RunResult) {
 	switch {
 	case r.MessageOutcome() == engine.MessageCompleted:
-		t.route.failures.addSuccess()
+		t.route.failures.addSuccess(t.op.UnavailableSince())
 	case t.isPersistentFailure(r) && t.route.failures.addFailure():
 		t.route.log.ErrorContext(t.Context(), "several operations keep failing", "alert", alertFailing)
 	}
@@ -89,7 +89,8 @@ func (t *deliveryTask) isPersistentFailure(r *engine.RunResult) bool {
 		return false
 	case kind == engine.FailureUnavailable && !r.Record.Retry.UnavailableSince.IsZero():
 		// An outage uses no attempts, so measure its duration instead.
-		return t.op.IsFirstClaimAfter(r.Record.Retry.UnavailableSince.Add(maxOutageAge))
+		return t.op.IsFirstClaimAfter(r.Record.Retry.UnavailableSince.Add(maxOutageAge)) &&
+			!t.route.failures.isCatchingUp()
 	}
 	return t.op.Attempt() == t.persistentAttempt(r)
 }
@@ -116,8 +117,9 @@ func (t *deliveryTask) persistentAttempt(r *engine.RunResult) int {
 // A failureBucket is a leaky bucket that persistent failures fill and successes drain. It keeps a busy queue's
 // occasional poison messages from adding up to an alert.
 type failureBucket struct {
-	mu    sync.Mutex
-	level int
+	mu          sync.Mutex
+	level       int
+	recoveredAt time.Time // when an operation last succeeded after minutes of Unavailable errors
 }
 
 const (
@@ -125,10 +127,21 @@ const (
 	failureBucketSize = 2 * failureWeight
 )
 
-func (b *failureBucket) addSuccess() {
+func (b *failureBucket) addSuccess(unavailableSince time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.level = max(b.level-1, 0)
+	if isOlderThan(unavailableSince, maxOutageAge/2) {
+		b.recoveredAt = time.Now()
+	}
+}
+
+// isCatchingUp reports whether the provider is accepting operations that it had long refused. That distinguishes a
+// spike that is draining through a rate limit from an outage that affects only some operations.
+func (b *failureBucket) isCatchingUp() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return time.Since(b.recoveredAt) < time.Minute
 }
 
 func (b *failureBucket) addFailure() (overflowed bool) {

@@ -3,10 +3,15 @@
 package alerts_test
 
 import (
+	"context"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/localstack/awstest"
 )
 
@@ -53,6 +58,27 @@ func TestHarmlessRetriesDoNotPage(t *testing.T) {
 			evaluate(t, rec, noPageUntil(rec.minutes))
 		})
 	}
+}
+
+// The bank accepts one request every two seconds, so the spike takes about a quarter of an hour to drain.
+func TestSpikeAgainstARateLimitDoesNotCountAsFailing(t *testing.T) {
+	t.Parallel()
+	needPromtool(t)
+	var lastAccepted atomic.Int64
+	pay := func(context.Context, string, refund) (string, error) {
+		if interval := time.Now().Unix() / 2; lastAccepted.Swap(interval) == interval {
+			return "", dedupe.Unavailable(errBroken)
+		}
+		return "re_1", nil
+	}
+	rec := record(t, onSQS, scenario{
+		prepare: func(w *harness) { w.handler = consumer.Call(pay) },
+		begin:   func(w *harness) { w.send(400, "acme", "") },
+	}, row{}, 25)
+	if fired := rec.alarms[failingAlarm]; fired != nil {
+		t.Errorf("got %s at minutes %v, want no alarm", failingAlarm, fired)
+	}
+	evaluate(t, rec, noPageUntil(rec.minutes))
 }
 
 func TestDeadLettersMovedBySQSAreCountedOnce(t *testing.T) {
