@@ -150,3 +150,26 @@ func TestUnavailableIsRetriedIfHTTP2RequestWasNotProcessed(t *testing.T) {
 		"not established": errors.New("http2: client conn could not be established"),
 	})
 }
+
+func TestUnavailableIsNotRetriedAfterAGarbledBody(t *testing.T) {
+	t.Parallel()
+	const chunked = "Transfer-Encoding: chunked\r\n\r\n"
+	causes := map[string]error{}
+	for name, rest := range map[string]string{
+		"cut in the trailer":   chunked + "0\r\n",
+		"overlong chunk":       chunked + "1\r\npaid\r\n",
+		"invalid chunk length": chunked + "paid\r\n",
+		"invalid gzip":         "Content-Encoding: gzip\r\n\r\nnot compressed",
+	} {
+		bank := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body)
+			if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
+				_, _ = io.WriteString(conn, "HTTP/1.1 200 OK\r\n"+rest)
+				_ = conn.Close()
+			}
+		}))
+		causes[name] = postPayment(t, bank.Client(), bank.URL)
+		bank.Close()
+	}
+	wantStateAfterUnavailable(t, store.StateUnknown, causes)
+}
