@@ -94,8 +94,8 @@ func (c *checker) checkLambdaTimeouts(timeout, window, visibility time.Duration)
 		fix)
 }
 
-// checkEventSourceMapping checks that a mapping is enabled, has no filter, and reports partial batch failures. See
-// https://docs.aws.amazon.com/lambda/latest/dg/services-sqs-errorhandling.html and
+// checkEventSourceMapping checks that a mapping is enabled and reports partial batch failures, and warns of a filter.
+// See https://docs.aws.amazon.com/lambda/latest/dg/services-sqs-errorhandling.html and
 // https://docs.aws.amazon.com/lambda/latest/dg/with-sqs-filtering.html.
 func (c *checker) checkEventSourceMapping(m types.EventSourceMappingConfiguration) {
 	c.addErrorFindingIf(!isMappingEnabled(m), "the mapping is disabled: messages wait until they expire",
