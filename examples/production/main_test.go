@@ -62,7 +62,7 @@ func TestWorker(t *testing.T) {
 	await(t, url+"/readyz", http.StatusOK, "ok")
 	metrics := await(t, url+"/metrics", http.StatusOK,
 		`claimonce_dead_letters_total{claimonce_operation="welcome-mail",claimonce_reason="permanent"} 1`,
-		`claimonce_up{claimonce_component="store",claimonce_operation="welcome-mail",` +
+		`claimonce_up{claimonce_component="store",claimonce_operation="welcome-mail",`+
 			`messaging_destination_name="mail"} 1`,
 		"messaging_process_duration_seconds_count{", "claimonce_partition_lag{")
 	if *metricsFile != "" {

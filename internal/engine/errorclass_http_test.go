@@ -49,7 +49,7 @@ func postPayment(t *testing.T, client *http.Client, url string) error {
 	if err != nil {
 		return err
 	}
-	defer resp.Body.Close()
+	defer func() { _ = resp.Body.Close() }()
 	_, err = io.ReadAll(resp.Body)
 	return err
 }
@@ -91,7 +91,7 @@ func errorAfterSilence(t *testing.T, transport *http.Transport) (err error) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		client, server := net.Pipe()
-		defer server.Close()
+		defer func() { _ = server.Close() }()
 		go func() { _, _ = io.Copy(io.Discard, server) }()
 		transport.DialContext = func(context.Context, string, string) (net.Conn, error) { return client, nil }
 		transport.Protocols = new(http.Protocols)

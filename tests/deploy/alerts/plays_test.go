@@ -58,10 +58,12 @@ var incidents = map[string]scenario{
 			}
 		},
 	},
-	"Every message fails":                                                       {begin: func(w *harness) { w.fault = fails }},
+	"Every message fails": {begin: func(w *harness) { w.fault = fails }},
+
 	"Half of ten operations a minute keep failing":                              halfOfTen(fails),
 	"Half of ten operations a minute find the provider unavailable":             halfOfTen(unavailable),
 	"Half of ten operations a minute keep timing out, and lookups find nothing": halfOfTen(timesOut),
+
 	"Every payment is declined, and the handler returns nil": {
 		begin: func(w *harness) { w.fault = caught },
 	},
