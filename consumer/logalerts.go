@@ -52,13 +52,13 @@ func (a *alertLogger) describeBacklog(h *Health) string {
 	case h.ReconcilerOff || !a.c.canListRecords(): // This was logged at startup.
 		return ""
 	case isOlderThan(a.startedAt, maxUncountedAge) && time.Since(b.CountedAt) > maxUncountedAge:
-		return "cannot list the operations that need attention; run claimonce doctor"
+		return "cannot list the operations that need attention; see docs/runbooks.md#claimoncelistunreadable"
 	case b.NeedsOperator > 0:
-		return "operations are waiting for an operator; run claimonce list"
+		return "operations are waiting for an operator; see docs/console.md"
 	case isOlderThan(b.UnsentSince, maxUnsentAge):
-		return "outbox messages are still unsent; run claimonce list"
+		return "outbox messages are still unsent; see docs/runbooks.md#claimonceoutboxunsent"
 	case isOlderThan(b.NeedsAttentionSince, maxUnresolvedAge):
-		return "lookups are not resolving unknown outcomes; run claimonce list"
+		return "lookups are not resolving unknown outcomes; see docs/runbooks.md#lookups-keep-failing"
 	}
 	return ""
 }

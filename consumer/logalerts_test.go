@@ -16,7 +16,7 @@ import (
 // Users' alerts search for these tokens, so never change them. The patterns match whole lines, which shows that the
 // lines contain no key, body or error text.
 const (
-	needsAttentionLine = `level=ERROR msg="operations are waiting for an operator; run claimonce list" ` +
+	needsAttentionLine = `level=ERROR msg="operations are waiting for an operator; see docs/console.md" ` +
 		`operation=refund alert=ClaimonceNeedsAttention listed=1\n`
 	failingLine = `level=ERROR msg="several operations keep failing" ` +
 		`operation=refund alert=ClaimonceOperationsFailing\n`
