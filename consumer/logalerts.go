@@ -123,8 +123,8 @@ type failureBucket struct {
 }
 
 const (
-	failureWeight     = 20 // the number of successes that offset one failure
-	failureBucketSize = 2 * failureWeight
+	failureWeight     = 20                // the number of successes that offset one failure
+	failureBucketSize = 2 * failureWeight // the third failure in a row is the first to be logged
 )
 
 func (b *failureBucket) addSuccess(unavailableSince time.Time) {
