@@ -156,10 +156,13 @@ func TestUnavailableIsNotRetriedAfterAGarbledBody(t *testing.T) {
 	const chunked = "Transfer-Encoding: chunked\r\n\r\n"
 	causes := map[string]error{}
 	for name, rest := range map[string]string{
-		"cut in the trailer":   chunked + "0\r\n",
-		"overlong chunk":       chunked + "1\r\npaid\r\n",
-		"invalid chunk length": chunked + "paid\r\n",
-		"invalid gzip":         "Content-Encoding: gzip\r\n\r\nnot compressed",
+		"cut before the trailer": chunked + "0\r\n",
+		"cut in the trailer":     chunked + "0\r\nA: b",
+		"invalid trailer":        chunked + "0\r\npaid\r\n\r\n",
+		"overlong chunk length":  chunked + strings.Repeat("0", 5000),
+		"overlong chunk":         chunked + "1\r\npaid\r\n",
+		"invalid chunk length":   chunked + "paid\r\n",
+		"invalid gzip":           "Content-Encoding: gzip\r\n\r\nnot compressed",
 	} {
 		bank := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.Copy(io.Discard, r.Body)
