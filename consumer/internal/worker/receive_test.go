@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -206,7 +207,8 @@ func TestNumberOfHeldMessagesIsBounded(t *testing.T) {
 		runtime.GC()
 		runtime.ReadMemStats(&before)
 		w := r.StartWorker()
-		elapse(10500 * time.Millisecond) // Measure while the handlers are halfway through a run.
+		elapse(10500 * time.Millisecond)
+		synctest.Wait() // Handlers may finish at this very instant, so let the next ones start before measuring.
 		runtime.GC()
 		runtime.ReadMemStats(&after)
 		if h := w.Health(); h.InFlight > 26 || h.Running > 16 || h.Running < 10 {
