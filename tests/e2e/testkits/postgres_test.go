@@ -8,6 +8,7 @@ import (
 	"database/sql"
 	"path"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -18,9 +19,11 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/localstack/localtest"
+	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
 )
 
@@ -178,6 +181,35 @@ func bookAndPay(place string, paid *[]string) handler {
 			return 0, err
 		}
 		return id, pay("after")
+	}
+}
+
+func TestCheckRecoveryCommitsEachTransactionOnceAndSendsNoMessage(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	var keys []string
+	pay := func(_ context.Context, key string) (string, error) {
+		keys = append(keys, key)
+		return "ch_" + strconv.Itoa(slices.Index(keys, key)), nil
+	}
+	cfg := b.worker(func(ctx context.Context, op *dedupe.Operation) (int64, error) {
+		if _, err := dedupe.Step(ctx, op, "pay", pay); err != nil {
+			return 0, err
+		}
+		receipt := dedupe.OutboxMessage{To: "receipts", Key: op.Key().ID, Body: []byte("{}")}
+		return bookWithPgx(func() error { return outbox.Send(ctx, op, receipt) })(ctx, op)
+	})
+	cfg.Recovery = dedupe.SameKey(time.Hour)
+	cfg.Dedupe = dedupe.Config{Sender: outbox.SendFunc(func(context.Context, store.OutboxBatch) error {
+		t.Error("the config's sender was called")
+		return nil
+	})}
+	w := consumertest.New(t)
+	w.UseConfiguredStore = true
+	w.CheckRecovery(cfg, entryMessage, consumertest.Message("entry-2", struct{}{}))
+	entries := pgtest.QueryValue[int](t, b.pool, `SELECT count(*) FROM entries`)
+	if receipts := len(w.Outcomes[0].Sent) + len(w.Outcomes[1].Sent); len(keys) != 4 || entries != 2 || receipts != 2 {
+		t.Errorf("got %d requests, %d entries and %d receipts, want 4, 2 and 2", len(keys), entries, receipts)
 	}
 }
 
