@@ -20,7 +20,18 @@ producer_tests() {
 }
 
 stripe_tests() { # URL
-  CLAIMONCE_STRIPE_ENDPOINT=$1 go_test_module 'examples/stripe, with lost requests and responses' examples/stripe ./...
+  local -x CLAIMONCE_STRIPE_ENDPOINT=$1 STRIPE_TEST_KEY=sk_test_mock
+  go_test_module 'examples/stripe, with lost responses and as a sandbox' examples/stripe ./... -args -sandbox
+  check "Stripe's sandbox test does nothing without its flag" sandbox_test_prints 'SKIP: TestSandbox'
+  STRIPE_TEST_KEY=sk_live_mock check "Stripe's sandbox test refuses a live key" \
+    sandbox_test_prints 'nothing was sent' -sandbox
+}
+
+sandbox_test_prints() { # TEXT FLAG...
+  local output
+  output=$(GOWORK=off go -C examples/stripe test -mod=mod -v -run Sandbox "${@:2}" 2>&1) || true
+  printf '%s\n' "$output"
+  [[ $output == *"$1"* && $output != *'using the mock'* ]]
 }
 
 # Start the mock directly, because its own launcher listens on all interfaces. The health check URL includes an API key
