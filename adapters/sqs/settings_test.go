@@ -267,6 +267,18 @@ func TestMaxRetentionIsAssumedForUnreadableDeadLetterQueue(t *testing.T) {
 	})
 }
 
+func TestMissingDeadLetterQueueIsNotBlamedOnlyOnPermissions(t *testing.T) {
+	inBubble(t, func(t *testing.T, h *harness) {
+		missing := awstest.FailBefore("", http.StatusBadRequest, "QueueDoesNotExist")
+		missing.Match = func(c awstest.Call) bool { return bytes.Contains(c.Body, []byte("work-dead")) }
+		h.server.Inject(missing)
+		h.openChecked()
+		if got := h.log.String(); !strings.Contains(got, "check that it exists") {
+			t.Errorf("got log %q, want a warning that the queue may not exist", got)
+		}
+	})
+}
+
 // rewritingClient is an HTTP client that rewrites response bodies.
 type rewritingClient struct {
 	base   *http.Client
