@@ -7,10 +7,14 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/dynamo"
 )
 
 // These checks run against a live server to verify the TransactWriteItems behavior that claimonce relies on to commit a
@@ -207,4 +211,27 @@ func checkTxItemTooLarge(ctx context.Context, w *awsEnv) error {
 		return factDisprovedf("the error message is %q, but the store looks for \"maximum allowed size\"", said)
 	}
 	return nil
+}
+
+// checkTxNilValue verifies that a write with a nil attribute value is rejected. AWS documents no error code for this,
+// so the check uses the store, and accepts any error that the store classifies as a rejected write.
+func checkTxNilValue(ctx context.Context, w *awsEnv) error {
+	records, err := dynamo.New(w.dynamo, w.table.name, dynamo.Config{})
+	if err != nil {
+		return err
+	}
+	key := store.Key{Operation: "verify", ID: w.uniqueName()}
+	rec := store.Record{Key: key, State: store.StateCompleted, Revision: "new"}
+	put := &types.Put{TableName: &w.table.name, Item: dynamoItem{"id": stringAttr(w.uniqueName()), "amount": nil}}
+	writes := []types.TransactWriteItem{{Put: put}}
+	_, err = records.CompareAndSwapWith(ctx, key, store.AbsentAt(time.Now()), rec, writes)
+	switch {
+	case err == nil:
+		return factDisprovedf("a transaction with a nil attribute value was accepted")
+	case errors.Is(err, store.ErrRejected):
+		return nil
+	case errorCode(err) == "":
+		return err
+	}
+	return factDisprovedf("a nil attribute value caused %s, which the store would keep retrying", errorCode(err))
 }

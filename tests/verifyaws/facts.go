@@ -61,6 +61,7 @@ func dynamoFacts() []awsFact {
 		{id: "A50", name: "batch-of-25", check: checkBatchWrite, critical: true},
 		{id: "A141", noCheckReason: "adding an index to a table takes minutes"},
 		{id: "A143", noCheckReason: "matters only if DescribeTable fails, and requires a different key schema"},
+		{id: "A144", name: "nil-value-in-transaction", check: checkTxNilValue},
 	}
 	return wrapChecksToWaitForTable(list)
 }

@@ -140,7 +140,7 @@ func tableMutants() []mutant {
 		{"credentials are ignored", breaker{}, []string{"bad-credentials", "bad-credentials-for-sqs"}},
 		{
 			"invalid transactions are accepted", accepting("TransactWriteItems", nil),
-			[]string{"one-action-an-item", "hundred-actions", "too-large-in-transaction"},
+			[]string{"one-action-an-item", "hundred-actions", "too-large-in-transaction", "nil-value-in-transaction"},
 		},
 	}
 }
