@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strconv"
 	"strings"
 	"time"
@@ -220,6 +221,7 @@ func checkTxNilValue(ctx context.Context, w *awsEnv) error {
 	if err != nil {
 		return err
 	}
+	records.Describe().InheritLogger(slog.New(slog.DiscardHandler)) // The table's settings don't matter here.
 	key := store.Key{Operation: "verify", ID: w.uniqueName()}
 	rec := store.Record{Key: key, State: store.StateCompleted, Revision: "new"}
 	put := &types.Put{TableName: &w.table.name, Item: dynamoItem{"id": stringAttr(w.uniqueName()), "amount": nil}}
