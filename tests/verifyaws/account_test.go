@@ -144,10 +144,17 @@ func (a *simulatedAccount) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		c.service = "sqs"
 	}
 	request, err := io.ReadAll(r.Body)
-	if err != nil || json.Unmarshal(request, &c) != nil {
+	if err != nil {
 		panic(http.ErrAbortHandler)
 	}
 	r.Body = io.NopCloser(bytes.NewReader(request))
+	if !json.Valid(request) { // A144 sends invalid JSON, which names no resource and which the server rejects.
+		a.server.ServeHTTP(w, r)
+		return
+	}
+	if json.Unmarshal(request, &c) != nil {
+		panic(http.ErrAbortHandler)
+	}
 	creating := a.inspect(c)
 	if creating && c.operation != "DescribeTable" {
 		http.Error(w, `{"__type":"ResourceInUseException"}`, http.StatusBadRequest)
