@@ -94,6 +94,10 @@ func asOwnedBy(rec store.Record, owns bool) store.Record {
 
 // earlier moves all of a record's timestamps back by d, which is equivalent to advancing the clock.
 func earlier(rec store.Record, d time.Duration) store.Record {
+	rec = rec.Clone()
+	for i := range rec.Steps {
+		rec.Steps[i].StartedAt = rec.Steps[i].StartedAt.Add(-d)
+	}
 	for _, t := range []*time.Time{
 		&rec.Lease.LockedUntil, &rec.Lease.HeartbeatAt, &rec.Reconcile.Until, &rec.Attention.At,
 		&rec.Retry.FirstAttemptAt, &rec.Retry.UnavailableSince, &rec.Downstream.KeyExpiresAt,
