@@ -133,7 +133,7 @@ func (c *Console) errorPage(ctx context.Context, err error) pageResponse {
 		p.status = known.status
 	} else if errors.Is(err, triage.ErrNotFound) {
 		p.status = http.StatusNotFound
-		p.Title = "No such operation"
+		p.Title = "No record was found"
 	} else {
 		c.cfg.Logger.ErrorContext(ctx, "console: request failed", "err", err)
 	}

@@ -21,7 +21,7 @@ func statusText(ctx context.Context, client *dedupe.Client, key string) (string,
 		return "Your refund was not paid. You can request it again.", nil
 	case dedupe.StateTerminated, dedupe.StatePartial, dedupe.StateDeclined:
 		return "Please contact us.", nil
-	case dedupe.StateNotSeen: // The message is still queued, or the record has expired.
+	case dedupe.StateNotSeen: // The message is still queued, the record has expired, or the key is wrong.
 		return "We have no news about your refund.", nil
 	default:
 		return "Your refund is on its way.", nil
