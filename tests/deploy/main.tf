@@ -14,6 +14,10 @@ resource "aws_sns_topic" "on_call" {
   name = "on-call"
 }
 
+resource "aws_sns_topic" "tickets" {
+  name = "tickets"
+}
+
 resource "aws_kms_key" "tables" {}
 
 resource "aws_cloudwatch_log_group" "refunds" {
@@ -24,6 +28,7 @@ module "claimonce" {
   source              = "./module"
   queues              = ["refunds", "payouts.fifo", "mails"]
   alarm_actions       = [aws_sns_topic.on_call.arn]
+  ticket_actions      = [aws_sns_topic.tickets.arn]
   log_groups          = { refund = aws_cloudwatch_log_group.refunds.name }
   kms_key_arn         = aws_kms_key.tables.arn
   warm_write_units    = var.warm_write_units
