@@ -11,6 +11,7 @@
 //	steps.go     when a step may start, and how its outcome is recorded
 //	deploy.go    who may take over another worker's work
 //	outage.go    an operation whose provider stays unavailable
+//	stuck.go     when a retry after a lookup counts as stuck
 //	latency.go   what an operator may do before a request is visible at the provider
 //	terminal.go  what a terminal record keeps
 //
