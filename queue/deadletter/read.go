@@ -41,7 +41,7 @@ func Read(m *queue.Message) (Metadata, error) {
 	}
 	r.unpackAttributes()
 	identity := r.operationTenantAndKey(m.Identity)
-	l := Metadata{
+	meta := Metadata{
 		Reason:    cmp.Or(m.DeadLetterReason, r.text(AttributeReason)),
 		Detail:    r.text(AttributeDetail),
 		Attempts:  r.attempts(),
@@ -51,7 +51,7 @@ func Read(m *queue.Message) (Metadata, error) {
 		Tenant:    identity.Tenant,
 		Key:       identity.Key,
 	}
-	return l, r.err
+	return meta, r.err
 }
 
 // hiddenAttributesGetter is implemented by the receipts of sources that strip claimonce's attributes from a message to
