@@ -43,16 +43,16 @@ func ReadSettings(ctx context.Context, client kmsg.Requestor, topics ...string) 
 	if err != nil {
 		return nil, err
 	}
-	all := map[string]Settings{}
+	byTopic := map[string]Settings{}
 	for _, r := range resp.Resources {
 		switch err := kerr.ErrorForCode(r.ErrorCode); {
 		case err == nil:
-			all[r.ResourceName] = parseSettings(r.Configs)
+			byTopic[r.ResourceName] = parseSettings(r.Configs)
 		case kerr.IsRetriable(err): // The broker is not ready, or does not know about a new topic yet.
 			return nil, fmt.Errorf("the topic %s: %w", r.ResourceName, err)
 		}
 	}
-	return all, nil
+	return byTopic, nil
 }
 
 func parseSettings(configs []kmsg.DescribeConfigsResponseResourceConfig) Settings {

@@ -39,10 +39,10 @@ func (ds RecordDelays) DueAt(offset int64, earliest time.Time) time.Time {
 // fast.
 func (ds RecordDelays) encode(topic [16]byte, base int64, limit int) string {
 	ds = slices.SortedFunc(slices.Values(ds), func(a, b delayedRange) int { return cmp.Compare(a.first, b.first) })
-	for share := 1; share < 2*len(ds); share *= 2 {
+	for groupSize := 1; groupSize < 2*len(ds); groupSize *= 2 {
 		var body []byte
 		var prev delayedRange
-		for group := range slices.Chunk(ds, share) {
+		for group := range slices.Chunk(ds, groupSize) {
 			d := group[0]
 			for _, other := range group {
 				d.last = max(d.last, other.last)

@@ -75,9 +75,9 @@ func (s *bitStream) write(n int64) {
 
 // read returns the next number, or 0 if it is truncated or too large.
 func (s *bitStream) read() (n int64) {
-	const mostDigits = 63
+	const maxDigits = 63
 	for digits := 1; digits > 0; s.pos++ {
-		if s.pos == 8*len(s.data) || digits > mostDigits {
+		if s.pos == 8*len(s.data) || digits > maxDigits {
 			return 0
 		}
 		n = n<<1 | int64(s.data[s.pos/8]>>(7-s.pos%8)&1)
@@ -90,10 +90,10 @@ func (s *bitStream) read() (n int64) {
 	return n
 }
 
-// readRanges decodes one list of ranges into m and reports whether the list was valid.
-func (s *bitStream) readRanges(m *DoneOffsets, forwarded bool) bool {
+// readRanges decodes one list of ranges into d and reports whether the list was valid.
+func (s *bitStream) readRanges(d *DoneOffsets, forwarded bool) bool {
 	count := s.read() - 1
-	end := m.Base - 1
+	end := d.Base - 1
 	for range count {
 		distance := s.read()
 		length := s.read()
@@ -102,7 +102,7 @@ func (s *bitStream) readRanges(m *DoneOffsets, forwarded bool) bool {
 		}
 		from := end + distance
 		end = from + length
-		m.done = m.done.add(newDoneRange(from, end, forwarded))
+		d.done = d.done.add(newDoneRange(from, end, forwarded))
 	}
 	return count >= 0
 }

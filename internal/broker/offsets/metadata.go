@@ -65,8 +65,8 @@ func EncodeMetadata(t *Tracker, delays RecordDelays, topic [16]byte, limit int) 
 	if text == "" {
 		text = versionPrefix
 	}
-	if due := delays.encode(topic, t.base, limit-len(text)-len(delaysSeparator)); due != "" {
-		return text + delaysSeparator + due
+	if delaysText := delays.encode(topic, t.base, limit-len(text)-len(delaysSeparator)); delaysText != "" {
+		return text + delaysSeparator + delaysText
 	}
 	if text == versionPrefix {
 		return ""
@@ -80,9 +80,9 @@ func DecodeMetadata(metadata string, topic [16]byte, base int64) (*DoneOffsets, 
 	if !strings.HasPrefix(metadata, versionPrefix) {
 		return nil, nil
 	}
-	done, due, _ := strings.Cut(metadata, delaysSeparator)
-	finished, _ := parseDoneOffsets(done, topic, base) // finished is nil on error.
-	return finished, parseDelays(due, topic, base)
+	doneText, delaysText, _ := strings.Cut(metadata, delaysSeparator)
+	finished, _ := parseDoneOffsets(doneText, topic, base) // finished is nil on error.
+	return finished, parseDelays(delaysText, topic, base)
 }
 
 // encodeDoneOffsets encodes the version prefix and the map in at most limit characters, or returns "" if nothing above
@@ -107,17 +107,17 @@ var errForeignMetadata = errors.New("the commit metadata does not describe this 
 
 // parseDoneOffsets reverses encodeDoneOffsets.
 func parseDoneOffsets(metadata string, topic [16]byte, base int64) (*DoneOffsets, error) {
-	text, ours := strings.CutPrefix(metadata, versionPrefix)
+	text, ok := strings.CutPrefix(metadata, versionPrefix)
 	body := decodeWithChecksum(text, topic, base)
-	if !ours || len(body) < epochSize || base < 0 {
+	if !ok || len(body) < epochSize || base < 0 {
 		return nil, errForeignMetadata
 	}
-	m := &DoneOffsets{Base: base, Epoch: int32(binary.BigEndian.Uint32(body))} //nolint:gosec // Encoded from an int32.
+	d := &DoneOffsets{Base: base, Epoch: int32(binary.BigEndian.Uint32(body))} //nolint:gosec // Encoded from an int32.
 	stream := bitStream{data: body[epochSize:]}
-	if !stream.readRanges(m, true) || !stream.readRanges(m, false) {
+	if !stream.readRanges(d, true) || !stream.readRanges(d, false) {
 		return nil, errForeignMetadata
 	}
-	return m, nil
+	return d, nil
 }
 
 // encodeWithChecksum appends a checksum to one part of the metadata, and returns it as text.

@@ -58,9 +58,9 @@ func New(committed int64, restored *DoneOffsets) *Tracker {
 // and skips only the finished records below offset.
 func (t *Tracker) AfterLogTruncation(offset int64) *Tracker {
 	done := slices.Clone(t.done).remove(offset, math.MaxInt64)
-	again := New(t.base, &DoneOffsets{Base: t.base, Epoch: t.epoch, done: done})
-	again.baseEpoch = t.baseEpoch
-	return again
+	restarted := New(t.base, &DoneOffsets{Base: t.base, Epoch: t.epoch, done: done})
+	restarted.baseEpoch = t.baseEpoch
+	return restarted
 }
 
 func (t *Tracker) startAt(offset int64) {

@@ -118,11 +118,11 @@ func readAll(tr *Tracker, end int64) (taken []int64) {
 func handOver(t *testing.T, tr *Tracker, delays RecordDelays) *Tracker {
 	t.Helper()
 	text := EncodeMetadata(tr, delays, topic, 4096)
-	m, due := DecodeMetadata(text, topic, tr.base)
-	if len(text) > 4096 || m == nil || len(delays) > 0 && len(due) == 0 {
+	d, due := DecodeMetadata(text, topic, tr.base)
+	if len(text) > 4096 || d == nil || len(delays) > 0 && len(due) == 0 {
 		t.Fatalf("got %d characters with %d delays, want done offsets and delays to fit", len(text), len(due))
 	}
-	return New(tr.base, m)
+	return New(tr.base, d)
 }
 
 func TestMetadataFitsScatteredOrDenseUnfinishedRecords(t *testing.T) {
@@ -236,14 +236,14 @@ func TestDoneOffsetsSurviveBriefAssignment(t *testing.T) {
 			base, _, _ := short.CommitOffset()
 			next := New(base, short.Snapshot())
 			if how != "kept" {
-				m, err := parseDoneOffsets(short.encodeDoneOffsets(topic, 4096, 0), topic, base)
+				d, err := parseDoneOffsets(short.encodeDoneOffsets(topic, 4096, 0), topic, base)
 				if err != nil {
 					t.Fatalf("after reading %d records: %v", read, err)
 				}
 				if how == "both" {
-					m = MergeDoneOffsets(New(base, nil).Snapshot(), m)
+					d = MergeDoneOffsets(New(base, nil).Snapshot(), d)
 				}
-				next = New(base, m)
+				next = New(base, d)
 			}
 			for offset := base; offset < n; offset++ {
 				if got := next.Add(offset, 3); (got == Skip) != (offset%100 != 0) {
@@ -279,8 +279,8 @@ func TestForeignMetadataIsIgnored(t *testing.T) {
 		"version prefix only": func() (*DoneOffsets, error) { return parseDoneOffsets(versionPrefix, topic, 10) },
 		"a negative offset":   func() (*DoneOffsets, error) { return parseDoneOffsets(text, topic, -1) },
 	} {
-		if m, err := try(); err == nil {
-			t.Errorf("%s: parsed %d done offsets, want an error", name, m.done.countOffsets())
+		if d, err := try(); err == nil {
+			t.Errorf("%s: parsed %d done offsets, want an error", name, d.done.countOffsets())
 		}
 	}
 }
@@ -297,10 +297,10 @@ func TestMergeReturnsUnionOfDoneOffsets(t *testing.T) {
 	}
 	a.MarkDone(80)
 	b.MarkDone(100)
-	for name, m := range map[string]*DoneOffsets{
+	for name, d := range map[string]*DoneOffsets{
 		"a, b": MergeDoneOffsets(a.Snapshot(), b.Snapshot()), "b, a": MergeDoneOffsets(b.Snapshot(), a.Snapshot()),
 	} {
-		next := New(10, m)
+		next := New(10, d)
 		for offset := int64(10); offset < 200; offset++ {
 			done := offset < 12 || offset == 80 || offset == 100
 			if got := next.Add(offset, 1); (got == Skip) != done {
@@ -331,20 +331,20 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte, base int64) {
 		DecodeMetadata(versionPrefix+string(body), topic, base)
 		text := encodeWithChecksum(slices.Clone(body), topic, base)
-		m, _ := DecodeMetadata(versionPrefix+text+delaysSeparator+text, topic, base)
-		if m == nil || len(m.done) == 0 {
+		d, _ := DecodeMetadata(versionPrefix+text+delaysSeparator+text, topic, base)
+		if d == nil || len(d.done) == 0 {
 			return
 		}
 		end := base - 1
-		for _, r := range m.done {
+		for _, r := range d.done {
 			if r.from <= end || r.to <= r.from {
-				t.Fatalf("got ranges %v above %d, want them sorted and non-adjacent", m.done, base)
+				t.Fatalf("got ranges %v above %d, want them sorted and non-adjacent", d.done, base)
 			}
 			end = r.to
 		}
-		again, _ := DecodeMetadata(EncodeMetadata(New(base, m), nil, topic, 1<<24), topic, base)
-		if !reflect.DeepEqual(again, m) {
-			t.Errorf("got %v, want %v", again, m)
+		again, _ := DecodeMetadata(EncodeMetadata(New(base, d), nil, topic, 1<<24), topic, base)
+		if !reflect.DeepEqual(again, d) {
+			t.Errorf("got %v, want %v", again, d)
 		}
 	})
 }
