@@ -128,19 +128,19 @@ func (h *harness) runFor(a arguments) {
 	}
 }
 
-func queueName(l *readyQueue) string {
-	if l.isRetryQueue() {
-		return l.scope.name.Tenant + " retries"
+func queueName(q *readyQueue) string {
+	if q.isRetryQueue() {
+		return q.scope.name.Tenant + " retries"
 	}
-	return l.scope.name.Tenant + " first"
+	return q.scope.name.Tenant + " first"
 }
 
 func (h *harness) printQueues() {
 	var rows []string
-	for _, c := range h.s.scopes {
-		for _, l := range []*readyQueue{&c.firstTries, &c.retries} {
+	for _, scope := range h.s.scopes {
+		for _, q := range []*readyQueue{&scope.firstTries, &scope.retries} {
 			rows = append(rows, fmt.Sprintf("%s: credit %d, probe interval %v, %d ready",
-				queueName(l), l.credit, l.probeInterval.Round(time.Millisecond), len(l.ready)))
+				queueName(q), q.credit, q.probeInterval.Round(time.Millisecond), len(q.ready)))
 		}
 	}
 	slices.Sort(rows)

@@ -41,9 +41,9 @@ func (h *harness) afterEvent() {
 	if err := h.s.CheckInvariants(h.now); err != nil {
 		h.t.Fatalf("after %v: %v", h.now.Sub(h.began), err)
 	}
-	for _, r := range h.s.TakeEvictions() {
-		h.print("%s goes back after %v: %v", nameOf(r.Entry), h.now.Sub(h.began), r.Reason)
-		for _, e := range slices.Backward(slices.Clone(r.Entry.lane.entries)) { // Evict the whole lane with its head.
+	for _, ev := range h.s.TakeEvictions() {
+		h.print("%s goes back after %v: %v", nameOf(ev.Entry), h.now.Sub(h.began), ev.Reason)
+		for _, e := range slices.Backward(slices.Clone(ev.Entry.lane.entries)) { // Evict the whole lane with its head.
 			h.drop(e)
 		}
 	}

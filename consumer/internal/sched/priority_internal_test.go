@@ -87,10 +87,11 @@ func addReady(s *Scheduler, e *Entry, now time.Time) {
 
 // bestQueue finds the highest-priority ready queue with a linear scan, as a reference for the scheduler's heaps.
 func bestQueue(s *Scheduler, now time.Time) (best *readyQueue) {
-	for _, c := range s.scopes {
-		for _, l := range []*readyQueue{&c.firstTries, &c.retries} {
-			if len(l.ready) > 0 && !c.operation.atTaskLimit() && (best == nil || comparePriority(l, best, now) < 0) {
-				best = l
+	for _, scope := range s.scopes {
+		for _, q := range []*readyQueue{&scope.firstTries, &scope.retries} {
+			if len(q.ready) > 0 && !scope.operation.atTaskLimit() &&
+				(best == nil || comparePriority(q, best, now) < 0) {
+				best = q
 			}
 		}
 	}

@@ -45,10 +45,10 @@ func (u *unknownOutcomeThrottle) resetIfExpired(now time.Time) {
 }
 
 // recordOutcome updates the throttle with the outcome of a finished run.
-func (u *unknownOutcomeThrottle) recordOutcome(tenant string, v RunOutcome, now time.Time) {
+func (u *unknownOutcomeThrottle) recordOutcome(tenant string, outcome RunOutcome, now time.Time) {
 	u.resetIfExpired(now)
 	u.probedAt = time.Time{}
-	switch v {
+	switch outcome {
 	case Succeeded:
 		u.score = max(u.score-successCredit, 0)
 		delete(u.suspectTenants, tenant)
