@@ -47,12 +47,12 @@ type shutdownSignals struct {
 	cancelLastDelivery context.CancelFunc
 }
 
-func newShutdownSignals(stop context.Context) shutdownSignals {
-	s := shutdownSignals{stopCtx: stop, stopped: stop.Done(), abandon: make(chan struct{})}
-	s.prepareCtx = hiddenDeadlineContext{stop}
-	s.lastDeliveryCtx, s.cancelLastDelivery = detachedctx.WithGracePeriod(stop, LastDeliveryGrace)
-	s.workCtx, s.cancelWork = context.WithCancelCause(context.WithoutCancel(stop))
-	s.graceCtx, s.cancelGrace = context.WithCancel(context.WithoutCancel(stop))
+func newShutdownSignals(ctx context.Context) shutdownSignals {
+	s := shutdownSignals{stopCtx: ctx, stopped: ctx.Done(), abandon: make(chan struct{})}
+	s.prepareCtx = hiddenDeadlineContext{ctx}
+	s.lastDeliveryCtx, s.cancelLastDelivery = detachedctx.WithGracePeriod(ctx, LastDeliveryGrace)
+	s.workCtx, s.cancelWork = context.WithCancelCause(context.WithoutCancel(ctx))
+	s.graceCtx, s.cancelGrace = context.WithCancel(context.WithoutCancel(ctx))
 	return s
 }
 
@@ -66,9 +66,9 @@ type hiddenDeadlineContext struct{ context.Context }
 func (hiddenDeadlineContext) Deadline() (time.Time, bool) { return time.Time{}, false }
 
 // drain fires the remaining shutdown signals in order once stopCtx is done, and returns as soon as all work has
-// finished. forHandlers is how long handlers may run before their contexts are canceled. forSettling is the extra time
-// allowed for settling messages after [Config].GracePeriod.
-func (w *Worker) drain(forHandlers, forSettling time.Duration) {
+// finished. drainTimeout is how long handlers may run before their contexts are canceled. settleTimeout is the extra
+// time allowed for settling messages after [Config].GracePeriod.
+func (w *Worker) drain(drainTimeout, settleTimeout time.Duration) {
 	done := make(chan struct{})
 	go func() { // A call that ignores its context must not block shutdown.
 		// The timer that extends visibility timeouts must run until the last message is settled.
@@ -81,31 +81,31 @@ func (w *Worker) drain(forHandlers, forSettling time.Duration) {
 	defer w.cancelLastDelivery()
 	defer w.cancelGrace()
 	defer w.cancelWork(context.Canceled)
-	const reportEvery = 5 * time.Second
-	report := time.Tick(reportEvery)
+	const logInterval = 5 * time.Second
+	tick := time.Tick(logInterval)
 
-	if w.awaitDrained(done, report, forHandlers, "cancel handlers") {
+	if w.awaitDrained(done, tick, drainTimeout, "cancel handlers") {
 		return
 	}
 	w.cancelWork(sentinel.ErrDraining)
 	defer time.AfterFunc(w.cfg.GracePeriod, w.cancelGrace).Stop()
-	if w.awaitDrained(done, report, w.cfg.GracePeriod+forSettling, "abandon handlers") {
+	if w.awaitDrained(done, tick, w.cfg.GracePeriod+settleTimeout, "abandon handlers") {
 		return
 	}
 	// The remaining runs are ignoring cancellation or still recording their outcomes. Abandon their messages: stop
 	// extending them without acking or nacking. The SQS source requeues or dead-letters them when it closes, and Kafka
 	// redelivers them.
-	var left [][]any
-	w.withLock(func() { left = w.abandonRunningLocked() })
+	var logArgs [][]any
+	w.withLock(func() { logArgs = w.abandonRunningLocked() })
 	close(w.abandon)
-	for _, args := range left {
+	for _, args := range logArgs {
 		w.log.Warn("stopping: abandoning a running handler; its side effect may still happen", args...)
 	}
-	w.awaitDrained(done, report, abandonTimeout, "finish shutdown")
+	w.awaitDrained(done, tick, abandonTimeout, "finish shutdown")
 }
 
 // awaitDrained reports whether done is closed within limit. While waiting, it periodically logs the drain's progress.
-func (w *Worker) awaitDrained(done <-chan struct{}, report <-chan time.Time, limit time.Duration, then string) bool {
+func (w *Worker) awaitDrained(done <-chan struct{}, tick <-chan time.Time, limit time.Duration, next string) bool {
 	deadline, timeout := time.Now().Add(limit), time.After(limit)
 	for {
 		select {
@@ -113,10 +113,10 @@ func (w *Worker) awaitDrained(done <-chan struct{}, report <-chan time.Time, lim
 			return true
 		case <-timeout:
 			return false
-		case now := <-report:
+		case now := <-tick:
 			h, oldest := w.healthSnapshot()
 			left := deadline.Sub(now).Round(time.Second)
-			args := []any{"running", h.Running, "held", h.InFlight, "left", left.String(), "then", then}
+			args := []any{"running", h.Running, "held", h.InFlight, "left", left.String(), "then", next}
 			if oldest != nil {
 				age := now.Sub(h.RunningSince).Round(time.Second)
 				args = append(args, "oldest_runs_for", age.String(), oldest.task.KeyAttr())
@@ -133,11 +133,11 @@ func (w *Worker) drainAndLog() {
 	w.drain(w.cfg.DrainTimeout, drainSettleTimeout)
 }
 
-func (w *Worker) logStopped(began time.Time) {
+func (w *Worker) logStopped(start time.Time) {
 	w.mu.Lock()
 	held, n := len(w.inFlight), w.settledCounts
 	w.mu.Unlock()
-	w.log.Info("stopped", "took", time.Since(began).Round(time.Millisecond).String(), "held", held,
+	w.log.Info("stopped", "took", time.Since(start).Round(time.Millisecond).String(), "held", held,
 		"received", int64(held)+n[queue.Acked]+n[queue.Nacked]+n[queue.Abandoned]+n[queue.DeadLettered],
 		"acked", n[queue.Acked], "nacked", n[queue.Nacked], "abandoned", n[queue.Abandoned], "dead_lettered",
 		n[queue.DeadLettered])

@@ -32,11 +32,11 @@ func (r *recentFailures) add(tenant, key string, now time.Time) {
 		r.tenant = tenant
 		r.otherTenantAt = r.latest[0].at
 	}
-	replaced := slices.IndexFunc(r.latest[:], func(f keyFailure) bool { return f.key == key })
-	if replaced < 0 {
-		replaced = len(r.latest) - 1
+	i := slices.IndexFunc(r.latest[:], func(f keyFailure) bool { return f.key == key })
+	if i < 0 {
+		i = len(r.latest) - 1
 	}
-	copy(r.latest[1:], r.latest[:replaced])
+	copy(r.latest[1:], r.latest[:i])
 	r.latest[0] = keyFailure{key, now}
 }
 
@@ -44,6 +44,6 @@ func (r *recentFailures) add(tenant, key string, now time.Time) {
 // recent failures must also span at least two of them.
 func (r *recentFailures) isWidespread(multiTenant bool, now time.Time) bool {
 	hasTenants := multiTenant && r.tenant != "" // multiTenant is worker-wide; this operation may have no tenants.
-	from := now.Add(-widespreadWindow)
-	return r.latest[minWidespreadKeys-1].at.After(from) && (!hasTenants || r.otherTenantAt.After(from))
+	cutoff := now.Add(-widespreadWindow)
+	return r.latest[minWidespreadKeys-1].at.After(cutoff) && (!hasTenants || r.otherTenantAt.After(cutoff))
 }

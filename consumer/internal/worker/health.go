@@ -47,32 +47,32 @@ type Stats struct {
 	ExtendFailures, SettleFailures int64
 }
 
-// add merges more into s, summing the counts and keeping the earliest times and the first error.
-func (s *Stats) add(more Stats) {
-	s.InFlight += more.InFlight
-	s.Running += more.Running
-	s.HungHandlers += more.HungHandlers
-	s.LeakedHandlers += more.LeakedHandlers
-	s.Parked += more.Parked
-	s.BlockedGroups += more.BlockedGroups
-	s.ExtendFailures += more.ExtendFailures
-	s.SettleFailures += more.SettleFailures
-	s.RunningSince = optionaltime.Earliest(s.RunningSince, more.RunningSince)
-	s.FailingSince = optionaltime.Earliest(s.FailingSince, more.FailingSince)
-	s.FailingWidely = s.FailingWidely || more.FailingWidely
-	s.SlowedSince = optionaltime.Earliest(s.SlowedSince, more.SlowedSince)
-	s.BlockedSince = optionaltime.Earliest(s.BlockedSince, more.BlockedSince)
+// add merges other into s, summing the counts and keeping the earliest times and the first error.
+func (s *Stats) add(other Stats) {
+	s.InFlight += other.InFlight
+	s.Running += other.Running
+	s.HungHandlers += other.HungHandlers
+	s.LeakedHandlers += other.LeakedHandlers
+	s.Parked += other.Parked
+	s.BlockedGroups += other.BlockedGroups
+	s.ExtendFailures += other.ExtendFailures
+	s.SettleFailures += other.SettleFailures
+	s.RunningSince = optionaltime.Earliest(s.RunningSince, other.RunningSince)
+	s.FailingSince = optionaltime.Earliest(s.FailingSince, other.FailingSince)
+	s.FailingWidely = s.FailingWidely || other.FailingWidely
+	s.SlowedSince = optionaltime.Earliest(s.SlowedSince, other.SlowedSince)
+	s.BlockedSince = optionaltime.Earliest(s.BlockedSince, other.BlockedSince)
 	if s.ProviderErr == nil {
-		s.ProviderErr = more.ProviderErr
+		s.ProviderErr = other.ProviderErr
 	}
 }
 
-// addStats adds more to both the operation's stats and the totals.
-func (h *Health) addStats(operation string, more Stats) {
-	own := h.Operations[operation]
-	own.add(more)
-	h.Operations[operation] = own
-	h.add(more)
+// addStats adds delta to both the operation's stats and the totals.
+func (h *Health) addStats(operation string, delta Stats) {
+	stats := h.Operations[operation]
+	stats.add(delta)
+	h.Operations[operation] = stats
+	h.add(delta)
 }
 
 // Health returns the worker's current state. It makes no calls to the broker or the store.
@@ -104,9 +104,9 @@ func (w *Worker) healthSnapshot() (h Health, oldest *Delivery) {
 	if caps.LastPoll != nil {
 		polledAt = caps.LastPoll()
 	}
-	var sourceStuck error
+	var sourceErr error
 	if caps.FatalErr != nil {
-		sourceStuck = caps.FatalErr()
+		sourceErr = caps.FatalErr()
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -121,7 +121,7 @@ func (w *Worker) healthSnapshot() (h Health, oldest *Delivery) {
 	if !h.PausedSince.IsZero() || w.receivingRecoveredLocked(h.LastReceive) {
 		h.ReceiveErr = nil
 	}
-	h.Stalled = w.detectStallLocked(h, sourceStuck)
+	h.Stalled = w.detectStallLocked(h, sourceErr)
 	return h, oldest
 }
 
@@ -145,15 +145,15 @@ func (w *Worker) collectStatsLocked(h *Health, now time.Time) (oldest *Delivery)
 }
 
 func (w *Worker) failureStatsLocked(operation string, now time.Time) Stats {
-	t := w.failuresByOperation[operation]
-	stats := Stats{ExtendFailures: t.extendFailures, SettleFailures: t.settleFailures}
-	stats.FailingWidely = w.gate.isBlockedBy(storeDown) || t.recent.isWidespread(w.cfg.MultiTenant, now)
+	f := w.failuresByOperation[operation]
+	stats := Stats{ExtendFailures: f.extendFailures, SettleFailures: f.settleFailures}
+	stats.FailingWidely = w.gate.isBlockedBy(storeDown) || f.recent.isWidespread(w.cfg.MultiTenant, now)
 	stats.SlowedSince = w.scheduler.UnknownThrottleSince(operation, now)
-	if t.providerOutage.reported { // Brief outages are neither logged nor reported here.
-		stats.ProviderErr = t.providerOutage.err
+	if f.providerOutage.reported { // Brief outages are neither logged nor reported here.
+		stats.ProviderErr = f.providerOutage.err
 	}
-	if w.isOperationFailingLocked(t, now) {
-		stats.FailingSince = t.failingSince
+	if w.isOperationFailingLocked(f, now) {
+		stats.FailingSince = f.failingSince
 	}
 	return stats
 }
@@ -165,9 +165,9 @@ func (w *Worker) deliveryStatsLocked(d *Delivery) Stats {
 	}
 	// runState is positive while the handler is running or its outcome is being recorded. Its value is the start time
 	// in nanoseconds after ReceivedAt, plus one.
-	if after := d.runState.Load(); after > 0 {
+	if state := d.runState.Load(); state > 0 {
 		stats.Running = 1
-		stats.RunningSince = d.ReceivedAt.Add(time.Duration(after - 1))
+		stats.RunningSince = d.ReceivedAt.Add(time.Duration(state - 1))
 	}
 	if d.isHung() {
 		stats.HungHandlers = 1
@@ -185,8 +185,8 @@ func (w *Worker) receivingRecoveredLocked(lastResponse time.Time) bool {
 		return lastResponse.After(w.receiveFailedAt)
 	}
 	// If the queue is empty, the only sign of recovery is a receive that blocks for a while without failing.
-	const aWhile = 30 * time.Second
-	return w.polledAt.After(w.receiveFailedAt) && time.Since(w.polledAt) >= aWhile
+	const minWait = 30 * time.Second
+	return w.polledAt.After(w.receiveFailedAt) && time.Since(w.polledAt) >= minWait
 }
 
 func latestTime(a, b time.Time) time.Time {
@@ -209,8 +209,8 @@ func (w *Worker) stallTimeout() time.Duration {
 	return max(5*time.Minute, w.cfg.StoreTimeout+time.Minute)
 }
 
-// detectStallLocked returns [Health].Stalled. sourceStuck is the result of [queue.Capabilities].FatalErr.
-func (w *Worker) detectStallLocked(h Health, sourceStuck error) error {
+// detectStallLocked returns [Health].Stalled. sourceErr is the result of [queue.Capabilities].FatalErr.
+func (w *Worker) detectStallLocked(h Health, sourceErr error) error {
 	switch {
 	case !h.PausedSince.IsZero(): // A restart would end the pause.
 		return nil
@@ -218,8 +218,8 @@ func (w *Worker) detectStallLocked(h Health, sourceStuck error) error {
 		return fmt.Errorf("a store or source check ignored its timeout and has been hung for over %v", w.stallTimeout())
 	case !w.health.Receiving || h.StoreErr != nil: // The worker is starting or stopping, or the store is down.
 		return nil //nolint:nilerr // A restart does not bring the store back.
-	case sourceStuck != nil:
-		return sourceStuck
+	case sourceErr != nil:
+		return sourceErr
 	}
 	// Nothing can start while the gate is blocked (during a pause, for example), so exclude that time.
 	progressAt := latestTime(w.progressAt, w.gate.clearedAt)
@@ -229,21 +229,21 @@ func (w *Worker) detectStallLocked(h Health, sourceStuck error) error {
 	// Silence means that the source is stuck only if it normally reports empty polls (LastPoll), there is no error to
 	// explain the silence, and the worker has capacity and is allowed to receive.
 	shouldPoll := w.caps.LastPoll != nil && h.ReceiveErr == nil && h.InFlight < w.cfg.Workers && !w.gate.isBlocked()
-	silent := time.Since(latestTime(progressAt, latestTime(h.LastReceive, w.polledAt)))
-	if shouldPoll && silent >= w.stallTimeout() {
+	silentFor := time.Since(latestTime(progressAt, latestTime(h.LastReceive, w.polledAt)))
+	if shouldPoll && silentFor >= w.stallTimeout() {
 		return fmt.Errorf("the source has not reported a broker response or an error for %v",
-			silent.Round(time.Second))
+			silentFor.Round(time.Second))
 	}
 	return nil
 }
 
 // detectDeliveryStallLocked returns an error if the messages that the worker holds are stuck.
 func (w *Worker) detectDeliveryStallLocked(h Health, progressAt time.Time) error {
-	if still := time.Since(latestTime(progressAt, w.stallResetAt)); still >= w.stallTimeout() &&
+	if idleFor := time.Since(latestTime(progressAt, w.stallResetAt)); idleFor >= w.stallTimeout() &&
 		w.expectsAnyProgressLocked() {
 		return fmt.Errorf("no progress for %v: %d messages held, %d handlers running, "+
 			"%d of them ignoring cancellation",
-			still.Round(time.Second), h.InFlight, h.Running, h.HungHandlers)
+			idleFor.Round(time.Second), h.InFlight, h.Running, h.HungHandlers)
 	}
 	if operation, ok := w.findHungOperationLocked(w.stallTimeout()); ok {
 		return fmt.Errorf("all handlers for operation %q are still running "+

@@ -18,14 +18,14 @@ func (q lingeringQueue) Describe() queue.Capabilities {
 	return queue.Capabilities{VisibilityTimeout: q.Visibility, CompetingConsumers: true, MaxReceives: 100}
 }
 
-func (q lingeringQueue) Settle(ctx context.Context, m *queue.Message, d queue.Settlement) (bool, error) {
-	if d.LingerUntil != nil {
+func (q lingeringQueue) Settle(ctx context.Context, m *queue.Message, settlement queue.Settlement) (bool, error) {
+	if settlement.LingerUntil != nil {
 		select {
-		case <-d.LingerUntil:
+		case <-settlement.LingerUntil:
 		case <-time.After(time.Second):
 		}
 	}
-	return q.fakeQueue.Settle(ctx, m, d)
+	return q.fakeQueue.Settle(ctx, m, settlement)
 }
 
 // withLingeringGroup runs f on a lingeringQueue that contains messages a, b and c, all in the same group.

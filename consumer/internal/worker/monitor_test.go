@@ -396,11 +396,11 @@ func (r *rebalancingSource) Receive(ctx context.Context, limit int) ([]*queue.Me
 	return ms, err
 }
 
-func (r *rebalancingSource) Settle(ctx context.Context, m *queue.Message, d queue.Settlement) (bool, error) {
-	if d.Disposition == queue.Abandoned {
+func (r *rebalancingSource) Settle(ctx context.Context, m *queue.Message, settlement queue.Settlement) (bool, error) {
+	if settlement.Disposition == queue.Abandoned {
 		r.abandoned.Add(1)
 	}
-	return r.fakeQueue.Settle(ctx, m, d)
+	return r.fakeQueue.Settle(ctx, m, settlement)
 }
 
 // A handler interrupted by a rebalance has not failed, so its attempt does not count. The source is notified of each

@@ -270,12 +270,12 @@ func (s *slowQueue) Receive(ctx context.Context, limit int) ([]*queue.Message, e
 	return msgs, err
 }
 
-func (s *slowQueue) Settle(ctx context.Context, m *queue.Message, d queue.Settlement) (bool, error) {
-	if d.Disposition == queue.Nacked {
+func (s *slowQueue) Settle(ctx context.Context, m *queue.Message, settlement queue.Settlement) (bool, error) {
+	if settlement.Disposition == queue.Nacked {
 		elapse(s.rng.DurationBelow(30 * time.Millisecond))
 		defer func() { elapse(s.rng.DurationBelow(30 * time.Millisecond)) }()
 	}
-	return s.fakeQueue.Settle(ctx, m, d)
+	return s.fakeQueue.Settle(ctx, m, settlement)
 }
 
 // Slow calls, pauses and failing heads neither reorder a group nor cause endless nacks. An eager source breaks the

@@ -30,18 +30,18 @@ func (w *Worker) startPingsLocked() {
 // pingStoreUntilUp pings the store after a failed call, until a ping succeeds. While the pings fail, the worker neither
 // receives nor starts messages, because it would be unable to claim their keys. There is no equivalent for the
 // provider, which can be probed only with a real message.
-func (w *Worker) pingStoreUntilUp(stop context.Context) {
+func (w *Worker) pingStoreUntilUp(ctx context.Context) {
 	delays := backoff.Exponential{Base: 100 * time.Millisecond, Max: 15 * time.Second}
-	for w.checkStoreDown(stop) && backoff.Sleep(stop, delays.Next()) {
+	for w.checkStoreDown(ctx) && backoff.Sleep(ctx, delays.Next()) {
 		continue
 	}
 }
 
 // checkStoreDown pings the store once, blocks or unblocks intake accordingly, and reports whether the store is down.
-func (w *Worker) checkStoreDown(stop context.Context) bool {
+func (w *Worker) checkStoreDown(ctx context.Context) bool {
 	var err error
-	w.withStallDetection(func() { err = w.pingStore(stop) })
-	down := err != nil && stop.Err() == nil // A ping canceled by shutdown does not mean that the store is down.
+	w.withStallDetection(func() { err = w.pingStore(ctx) })
+	down := err != nil && ctx.Err() == nil // A ping canceled by shutdown does not mean that the store is down.
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.pinging = down // Keeps further store errors from starting a second ping loop.

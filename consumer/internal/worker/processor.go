@@ -35,7 +35,7 @@ type Task interface {
 	// came from Run or from the worker. For a dead letter, it may make a brief call to the store.
 	AnnotateSettlement(queue.Settlement) queue.Settlement
 	// OnSettled is called last, with the settlement that was actually applied and any error from the source.
-	OnSettled(ctx context.Context, how queue.Settlement, err error)
+	OnSettled(ctx context.Context, settlement queue.Settlement, err error)
 	// KeyAttr identifies the task in logs.
 	KeyAttr() slog.Attr
 }

@@ -206,7 +206,7 @@ func (tk *task) KeyAttr() slog.Attr { return slog.String("key", tk.Key) }
 
 func (tk *task) Recover(error) queue.Settlement { return tk.backOff() }
 
-func (*task) AnnotateSettlement(d queue.Settlement) queue.Settlement { return d }
+func (*task) AnnotateSettlement(settlement queue.Settlement) queue.Settlement { return settlement }
 
 func (tk *task) OnSettled(context.Context, queue.Settlement, error) {
 	tk.wantUnsettled()
@@ -221,12 +221,12 @@ func (tk *task) wantUnsettled() {
 	}
 }
 
-func (tk *task) Run() (how queue.Settlement) {
+func (tk *task) Run() (settlement queue.Settlement) {
 	tk.wantUnsettled()
 	tk.s.randomSleep(tk.Key, time.Second)
 	if tk.s.storeDown.Load() || tk.s.chance(tk.Key, 2) {
-		how, _ = tk.ReportStoreFailure(errChaos)
-		return how
+		settlement, _ = tk.ReportStoreFailure(errChaos)
+		return settlement
 	}
 	if tk.ReportStoreSuccess(); tk.s.chance(tk.Key, 3) {
 		return worker.Postpone(5 * time.Second)
@@ -365,14 +365,14 @@ func (c *chaosTest) Extend(_ context.Context, m *queue.Message) error {
 	return c.call("extend", m, func(e *entry) { e.visibleAt = time.Now().Add(visibility) })
 }
 
-func (c *chaosTest) Settle(_ context.Context, m *queue.Message, d queue.Settlement) (bool, error) {
+func (c *chaosTest) Settle(_ context.Context, m *queue.Message, settlement queue.Settlement) (bool, error) {
 	return false, c.call("settle", m, func(e *entry) {
-		e.gone = d.Disposition == queue.Acked || d.Disposition == queue.DeadLettered
+		e.gone = settlement.Disposition == queue.Acked || settlement.Disposition == queue.DeadLettered
 		if e.gone && !e.done {
 			c.t.Errorf("%s was deleted before any task finished it", m.ID)
 		}
-		if d.Disposition == queue.Nacked {
-			e.visibleAt = time.Now().Add(min(d.Delay, 2*time.Minute)) // The cap keeps the test short.
+		if settlement.Disposition == queue.Nacked {
+			e.visibleAt = time.Now().Add(min(settlement.Delay, 2*time.Minute)) // The cap keeps the test short.
 		}
 	})
 }

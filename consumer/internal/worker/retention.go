@@ -85,9 +85,9 @@ func (w *Worker) endHoldIfOldLocked(d *Delivery, now time.Time) {
 	// Until the deadline, keep requeuing the message as a plain receive loop would. That raises its receive count, so
 	// the queue can dead-letter it in time even if the worker is not permitted to. A partially completed message stays,
 	// because each requeue would let the worker leave another message half done.
-	returns := inOutage && w.visibility > 0 && !e.CountsAsPartial()
+	shouldRequeue := inOutage && w.visibility > 0 && !e.CountsAsPartial()
 	since := d.lane.headSince
-	if returns && w.checkDueOrArmTimerLocked(since.Add(retention.Limit(retention.Period, since)), now) {
+	if shouldRequeue && w.checkDueOrArmTimerLocked(since.Add(retention.Limit(retention.Period, since)), now) {
 		w.returnAfterHoldLocked(d)
 	}
 }

@@ -25,13 +25,13 @@ func (h *harness) logNacks(source queue.Source) *nackLog {
 	return l
 }
 
-func (l *nackLog) Settle(ctx context.Context, m *queue.Message, d queue.Settlement) (bool, error) {
-	if d.Disposition == queue.Nacked {
+func (l *nackLog) Settle(ctx context.Context, m *queue.Message, settlement queue.Settlement) (bool, error) {
+	if settlement.Disposition == queue.Nacked {
 		l.mu.Lock()
-		l.nacks = append(l.nacks, d)
+		l.nacks = append(l.nacks, settlement)
 		l.mu.Unlock()
 	}
-	return l.Source.Settle(ctx, m, d)
+	return l.Source.Settle(ctx, m, settlement)
 }
 
 func (l *nackLog) all(t *testing.T) []queue.Settlement {
@@ -83,9 +83,9 @@ func TestOverflowOnExclusiveQueueIsNackedInOrderWithShortDelay(t *testing.T) {
 		h.sendLarge("bad", 100)
 		defer h.StartWorker().Stop()
 		elapse(2 * time.Minute)
-		for _, d := range log.all(t) {
-			if !d.KeepOrder || d.Delay > 17*time.Second {
-				t.Fatalf("got %+v, want a delay of about 15s and KeepOrder set", d)
+		for _, nack := range log.all(t) {
+			if !nack.KeepOrder || nack.Delay > 17*time.Second {
+				t.Fatalf("got %+v, want a delay of about 15s and KeepOrder set", nack)
 			}
 		}
 	})
@@ -157,9 +157,9 @@ func TestShutdownAfterLongOutageNacksGroupWithShortDelay(t *testing.T) {
 				lasts += 16 * time.Second
 			}
 			h.RunWorkerFor(lasts)
-			for _, d := range log.all(t) {
-				if d.Delay > time.Minute {
-					t.Errorf("headRuns=%t: a message is hidden for %v, want at most a minute", headRuns, d.Delay)
+			for _, nack := range log.all(t) {
+				if nack.Delay > time.Minute {
+					t.Errorf("headRuns=%t: a message is hidden for %v, want at most a minute", headRuns, nack.Delay)
 				}
 			}
 		})
