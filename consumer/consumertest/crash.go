@@ -68,14 +68,14 @@ func EveryCrash(t *testing.T, test func(t *testing.T, w *Worker)) {
 	if len(baseline.visited) == 0 {
 		t.Fatal("consumertest: found no crash points; call w.Run with a message that reaches the handler")
 	}
-	for i, at := range baseline.visited {
-		t.Run(at.String(), func(t *testing.T) {
-			c := &faultInjector{target: at, visitsToSkip: countFaultPointVisits(baseline.visited[:i], at)}
-			c.runTest(t, test)
-			if countFaultPointVisits(c.visited, at) <= c.visitsToSkip && !at.nondeterministic {
+	for i, point := range baseline.visited {
+		t.Run(point.String(), func(t *testing.T) {
+			f := &faultInjector{target: point, visitsToSkip: countFaultPointVisits(baseline.visited[:i], point)}
+			f.runTest(t, test)
+			if countFaultPointVisits(f.visited, point) <= f.visitsToSkip && !point.nondeterministic {
 				t.Errorf("consumertest: this run never reached its %s; it visited %q; "+
 					"create your fakes and reset your tables inside the test, so that every run starts the same way",
-					at.fault, c.visited)
+					point.fault, f.visited)
 			}
 		})
 	}
@@ -140,12 +140,12 @@ func (f *faultInjector) shouldInject(p faultPoint, message int) bool {
 // faultPointsAroundWrite returns the names of the fault points before and after a store write, or "" where there is
 // none. Lease renewals have no fault points because they are driven by a timer, so a rerun might never reach them.
 func faultPointsAroundWrite(old, next store.Record) (before, after string) {
-	was, _ := old.InterruptedStep()
+	oldStep, _ := old.InterruptedStep()
 	step, _ := next.InterruptedStep()
 	switch running := next.State == store.StateInProgress; {
 	case running && next.Lease.Owner != old.Lease.Owner:
 		return "before the claim", "after the claim"
-	case running && (step.Name == "" || step == was):
+	case running && (step.Name == "" || step == oldStep):
 		return "", ""
 	case running:
 		return faultPointBeforeStep(old, next, step.Name), "in step " + step.Name + " before its request"
@@ -164,9 +164,9 @@ func faultPointsAroundWrite(old, next store.Record) (before, after string) {
 // faultPointBeforeStep returns the name of the fault point before the write that records the start of step. That write
 // also records the result of the previous step, if any.
 func faultPointBeforeStep(old, next store.Record, step string) string {
-	for i, record := range next.Steps {
-		if record.Name != step && (i >= len(old.Steps) || record.State != old.Steps[i].State) {
-			return "between the steps " + record.Name + " and " + step
+	for i, s := range next.Steps {
+		if s.Name != step && (i >= len(old.Steps) || s.State != old.Steps[i].State) {
+			return "between the steps " + s.Name + " and " + step
 		}
 	}
 	return "before step " + step

@@ -51,18 +51,18 @@ type lookupResult struct {
 func (w *Worker) lookUpCopy(ctx context.Context, cfg consumer.Config, rec store.Record) (lookupResult, error) {
 	cfg.Reconciler.Observe = nil // The copy is not one of the test's operations.
 	records := memstore.New()
-	p, err := w.startCrashableWorker(configForOperation(rec.Key.Operation, cfg), records, &Outcome{})
+	cw, err := w.startCrashableWorker(configForOperation(rec.Key.Operation, cfg), records, &Outcome{})
 	if err != nil {
 		return lookupResult{}, err
 	}
 	if _, err := records.CompareAndSwap(ctx, rec.Key, store.AbsentAt(time.Now()), rec); err != nil {
 		return lookupResult{}, err
 	}
-	found, err := p.runLookup(ctx, rec)
+	found, err := cw.runLookup(ctx, rec)
 	if err != nil {
 		return lookupResult{}, err
 	}
-	result := lookupResult{found: found, err: p.outcome.Err}
+	result := lookupResult{found: found, err: cw.outcome.Err}
 	interrupted, _ := rec.InterruptedStep()
 	resolved, err := records.Load(ctx, rec.Key)
 	for _, step := range resolved.Steps {
