@@ -96,23 +96,23 @@ func (b *badRecordTracker) expireUnusableLocked() {
 	maps.DeleteFunc(b.unusable, func(_ dedupe.Key, until time.Time) bool { return now.After(until) })
 }
 
-// addToStatsLocked adds to w the bad records of every operation for which chosen returns true.
-func (b *badRecordTracker) addToStatsLocked(w *Stats, chosen func(operation string) bool) {
+// addToStatsLocked adds to stats the bad records of every operation for which include returns true.
+func (b *badRecordTracker) addToStatsLocked(stats *Stats, include func(operation string) bool) {
 	for key := range b.unusable {
-		if chosen(key.Operation) {
-			w.UnusableRecords++
+		if include(key.Operation) {
+			stats.UnusableRecords++
 		}
 	}
 	var latest time.Time
-	for t, u := range b.unwritten {
-		if !chosen(t.route.cfg.Operation) {
+	for t, write := range b.unwritten {
+		if !include(t.route.cfg.Operation) {
 			continue
 		}
-		w.UnwrittenOutcomes++
-		w.UnwrittenSince = optionaltime.Earliest(w.UnwrittenSince, u.since)
-		if u.failedAt.After(latest) {
-			latest = u.failedAt
-			w.UnwrittenErr = u.err
+		stats.UnwrittenOutcomes++
+		stats.UnwrittenSince = optionaltime.Earliest(stats.UnwrittenSince, write.since)
+		if write.failedAt.After(latest) {
+			latest = write.failedAt
+			stats.UnwrittenErr = write.err
 		}
 	}
 }

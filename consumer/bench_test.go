@@ -45,8 +45,8 @@ func (e *benchSource) Receive(ctx context.Context, limit int) ([]*queue.Message,
 
 // Settle implements [queue.Source]. It deletes the message's record, because with a heap full of records the benchmark
 // would mostly measure garbage collection.
-func (e *benchSource) Settle(_ context.Context, m *queue.Message, d queue.Settlement) (bool, error) {
-	if d.Disposition != queue.Acked {
+func (e *benchSource) Settle(_ context.Context, m *queue.Message, settlement queue.Settlement) (bool, error) {
+	if settlement.Disposition != queue.Acked {
 		return false, errors.New("this benchmark expects every message to be acked")
 	}
 	e.store.Delete(dedupe.Key{Operation: "pay", ID: string(m.Attributes[0].Value)})

@@ -18,9 +18,9 @@ type settlementSpy struct {
 	settled chan queue.Settlement
 }
 
-func (s settlementSpy) Settle(ctx context.Context, m *queue.Message, d queue.Settlement) (bool, error) {
-	s.settled <- d
-	return s.Source.Settle(ctx, m, d)
+func (s settlementSpy) Settle(ctx context.Context, m *queue.Message, settlement queue.Settlement) (bool, error) {
+	s.settled <- settlement
+	return s.Source.Settle(ctx, m, settlement)
 }
 
 func TestRepeatedCrashIsNackedWithAttemptBasedBackoff(t *testing.T) {

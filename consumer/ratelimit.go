@@ -34,15 +34,15 @@ type TenantLimiter interface {
 }
 
 // applyRateLimit checks a message against its tenant's rate limit for new idempotency keys. If the message may not run
-// yet, ok is false, and d either postpones it in memory or nacks it.
-func (t *deliveryTask) applyRateLimit() (d queue.Settlement, ok bool) {
-	keys, tenant := t.route.cfg.TenantLimiter, t.Event.Key.Tenant
+// yet, ok is false, and settlement either postpones it in memory or nacks it.
+func (t *deliveryTask) applyRateLimit() (settlement queue.Settlement, ok bool) {
+	limiter, tenant := t.route.cfg.TenantLimiter, t.Event.Key.Tenant
 	// If RateLimited is already set, this message reserved its key earlier and has now finished waiting.
-	if keys == nil || t.Event.RateLimited || keys.Available(tenant) || t.hasRecord() {
-		return d, true
+	if limiter == nil || t.Event.RateLimited || limiter.Available(tenant) || t.hasRecord() {
+		return settlement, true
 	}
 	t.Event.RateLimited = true
-	wait, reserved := t.c.rateLimitWaiters.reserve(keys, tenant)
+	wait, reserved := t.c.rateLimitWaiters.reserve(limiter, tenant)
 	if reserved {
 		return worker.Postpone(wait), false
 	}
@@ -52,9 +52,9 @@ func (t *deliveryTask) applyRateLimit() (d queue.Settlement, ok bool) {
 // chargeTenantLimiter counts a newly created record against its tenant's limit, unless Reserve already counted it.
 func (t *deliveryTask) chargeTenantLimiter(rec *store.Record) {
 	// CreatedAt equals ClaimedAt if this claim created the record. On a retry, ClaimedAt is later.
-	if keys := t.route.cfg.TenantLimiter; keys != nil && !t.Event.RateLimited &&
+	if limiter := t.route.cfg.TenantLimiter; limiter != nil && !t.Event.RateLimited &&
 		rec.CreatedAt.Equal(rec.Lease.ClaimedAt) {
-		keys.Consume(rec.Key.Tenant)
+		limiter.Consume(rec.Key.Tenant)
 	}
 }
 
@@ -62,8 +62,8 @@ func (t *deliveryTask) chargeTenantLimiter(rec *store.Record) {
 // they are exempt from the rate limit. It also returns true on a store error, leaving the subsequent claim to handle
 // the outage.
 func (t *deliveryTask) hasRecord() bool {
-	const loadTime = 5 * time.Second
-	ctx, cancel := context.WithTimeout(t.Context(), loadTime)
+	const timeout = 5 * time.Second
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	rec, err := t.route.engine.Load(ctx, t.Event.Key)
 	return err != nil || rec.State != store.StateAbsent
@@ -75,15 +75,15 @@ type rateLimitWaiters struct {
 	waitDeadlines [maxRateLimitWaiters]time.Time
 }
 
-func (r *rateLimitWaiters) reserve(keys TenantLimiter, tenant string) (wait time.Duration, ok bool) {
+func (r *rateLimitWaiters) reserve(limiter TenantLimiter, tenant string) (wait time.Duration, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
 	slot := slices.IndexFunc(r.waitDeadlines[:], func(t time.Time) bool { return !t.After(now) })
 	if slot < 0 { // Too many messages are already waiting, so reserve a key only if one is available immediately.
-		return keys.Reserve(tenant, 0)
+		return limiter.Reserve(tenant, 0)
 	}
-	if wait, ok = keys.Reserve(tenant, maxRateLimitWait); ok {
+	if wait, ok = limiter.Reserve(tenant, maxRateLimitWait); ok {
 		r.waitDeadlines[slot] = now.Add(wait)
 	}
 	return wait, ok

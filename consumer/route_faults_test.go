@@ -255,12 +255,14 @@ type crashableSource struct {
 	dead *atomic.Bool
 }
 
-func (s crashableSource) Settle(ctx context.Context, m *queue.Message, d queue.Settlement) (moved bool, err error) {
+func (s crashableSource) Settle(
+	ctx context.Context, m *queue.Message, settlement queue.Settlement,
+) (moved bool, err error) {
 	if s.dead.Load() {
 		return false, nil
 	}
-	d.Delay = min(d.Delay, 2*time.Second) // Each phase must end within a minute.
-	return s.Source.Settle(ctx, m, d)
+	settlement.Delay = min(settlement.Delay, 2*time.Second) // Each phase must end within a minute.
+	return s.Source.Settle(ctx, m, settlement)
 }
 
 func (s crashableSource) Extend(ctx context.Context, m *queue.Message) error {

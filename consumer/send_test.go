@@ -24,9 +24,9 @@ import (
 func TestOutboxMessageIsSentAfterCompletionAndBeforeAck(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var out workertest.RecordingSender
-		h.Config.Dedupe.Sender = outbox.SendFunc(func(ctx context.Context, d store.OutboxBatch) error {
-			h.Queue.Journal.Add("send %s", d.Messages[0].Body)
-			return out.Send(ctx, d)
+		h.Config.Dedupe.Sender = outbox.SendFunc(func(ctx context.Context, batch store.OutboxBatch) error {
+			h.Queue.Journal.Add("send %s", batch.Messages[0].Body)
+			return out.Send(ctx, batch)
 		})
 		h.Handle = workertest.ReplyingHandler
 		h.Queue.Send(message("k", `{"amount":1}`))
@@ -38,8 +38,8 @@ func TestOutboxMessageIsSentAfterCompletionAndBeforeAck(t *testing.T) {
 		if got := h.Queue.Journal.All(); !slices.Equal(got, want) {
 			t.Errorf("got calls %q, want %q", got, want)
 		}
-		if d := out.SentBatches()[0]; d.Replayed || d.Key != keyOf("k") {
-			t.Errorf("got batch %+v, want one from the first run", d)
+		if batch := out.SentBatches()[0]; batch.Replayed || batch.Key != keyOf("k") {
+			t.Errorf("got batch %+v, want one from the first run", batch)
 		}
 		again := message("k", `{"amount":1}`)
 		again.ID = "again"
@@ -162,11 +162,11 @@ func TestRevokedMessageIsNotRequeuedAfterOutboxFailure(t *testing.T) {
 func TestOutboxMessageIsSentDuringShutdown(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var out workertest.RecordingSender
-		h.Config.Dedupe.Sender = outbox.SendFunc(func(ctx context.Context, d store.OutboxBatch) error {
+		h.Config.Dedupe.Sender = outbox.SendFunc(func(ctx context.Context, batch store.OutboxBatch) error {
 			if err := wait(ctx, 18*time.Second); err != nil { // DrainTimeout is 15 s.
 				return err
 			}
-			return out.Send(ctx, d)
+			return out.Send(ctx, batch)
 		})
 		h.Handle = workertest.ReplyingHandler
 		h.Queue.Send(message("k", `{"amount":1}`))
@@ -203,8 +203,8 @@ func TestSenderErrorIsLoggedWithoutItsText(t *testing.T) {
 		var log logBuffer
 		h.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		h.Config.Observe = func(_ context.Context, e consumer.Event) { fmt.Fprintln(&log, e.Err) }
-		h.Config.Dedupe.Sender = outbox.SendFunc(func(_ context.Context, d store.OutboxBatch) error {
-			return fmt.Errorf("the broker rejects %s of %s", d.Messages[0].Body, d.Key.ID)
+		h.Config.Dedupe.Sender = outbox.SendFunc(func(_ context.Context, batch store.OutboxBatch) error {
+			return fmt.Errorf("the broker rejects %s of %s", batch.Messages[0].Body, batch.Key.ID)
 		})
 		h.Handle = workertest.ReplyingHandler
 		h.Queue.Send(message("order-of-ann", `{"amount":1}`))

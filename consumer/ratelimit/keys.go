@@ -106,8 +106,8 @@ func (l *tenantLimiter) bucketsForLocked(name string) tenantBuckets {
 func (l *tenantLimiter) newTenantBuckets(name string) tenantBuckets {
 	perSecond, burst := l.cfg.PerSecond, l.cfg.Burst
 	if l.cfg.ForTenant != nil {
-		if own, ownBurst := l.cfg.ForTenant(name); own > 0 {
-			perSecond, burst = own, ownBurst
+		if customRate, customBurst := l.cfg.ForTenant(name); customRate > 0 {
+			perSecond, burst = customRate, customBurst
 		}
 	}
 	if burst <= 0 {
