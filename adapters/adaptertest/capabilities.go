@@ -22,11 +22,11 @@ func capabilityCases() []contractCase {
 
 func testMaxRedeliveryAge(t *caseRunner) {
 	w := t.newWorker()
-	r := w.Describe()
-	t.skipUnless(r.MaxRedeliveryAge != nil, "the source has no MaxRedeliveryAge")
+	caps := w.Describe()
+	t.skipUnless(caps.MaxRedeliveryAge != nil, "the source has no MaxRedeliveryAge")
 	var got time.Duration
 	err := w.callWithTimeout("max redelivery", func(ctx context.Context) (err error) {
-		got, err = r.MaxRedeliveryAge(ctx)
+		got, err = caps.MaxRedeliveryAge(ctx)
 		return err
 	})
 	if want := t.harness.MaxRedeliveryAge; err != nil || got <= 0 || want != 0 && got != want {
@@ -36,10 +36,10 @@ func testMaxRedeliveryAge(t *caseRunner) {
 
 func testCheckConsumesNothing(t *caseRunner) {
 	w := t.newWorker()
-	c := w.Describe()
-	t.skipUnless(c.Check != nil, "the source has no Check")
+	caps := w.Describe()
+	t.skipUnless(caps.Check != nil, "the source has no Check")
 	id := t.send("body")[0]
-	if err := w.callWithTimeout("check", c.Check); err != nil {
+	if err := w.callWithTimeout("check", caps.Check); err != nil {
 		t.Errorf("check: %v", err)
 	}
 	m := t.newWorker().receiveOne()
@@ -50,15 +50,15 @@ func testCheckConsumesNothing(t *caseRunner) {
 
 func testLastPoll(t *caseRunner) {
 	w := t.newWorker()
-	p := w.Describe()
-	t.skipUnless(p.LastPoll != nil, "the source has no LastPoll")
-	if got := p.LastPoll(); !got.IsZero() {
+	caps := w.Describe()
+	t.skipUnless(caps.LastPoll != nil, "the source has no LastPoll")
+	if got := caps.LastPoll(); !got.IsZero() {
 		t.Errorf("got %v before anything was received, want zero", got)
 	}
 	before := time.Now()
 	t.send("body")
 	w.ack(w.receiveOne())
-	respondedAt := p.LastPoll()
+	respondedAt := caps.LastPoll()
 	if respondedAt.Before(before) || respondedAt.After(time.Now()) {
 		t.Errorf("got LastPoll %v after a receive, want a time between %v and now", respondedAt, before)
 	}
@@ -68,7 +68,7 @@ func testLastPoll(t *caseRunner) {
 	}
 	before = time.Now()
 	w.wantNoMessageFor(idle + callTimeout)
-	if got := p.LastPoll(); !got.After(before) {
+	if got := caps.LastPoll(); !got.After(before) {
 		t.Errorf("got LastPoll %v after polling an empty queue, want later than %v; "+
 			"otherwise an idle queue looks like an unresponsive broker", got, before)
 	}

@@ -96,18 +96,18 @@ func shutdownCases() []contractCase {
 }
 
 func (s *sourceUnderTest) startReceive() <-chan receiveResult {
-	over := make(chan receiveResult, 1)
+	done := make(chan receiveResult, 1)
 	go func() {
 		msgs, err := s.Receive(s.t.ctx, 10)
-		over <- receiveResult{msgs, err}
+		done <- receiveResult{msgs, err}
 	}()
 	sleep(time.Second)
-	return over
+	return done
 }
 
-func (s *sourceUnderTest) awaitReceive(over <-chan receiveResult) receiveResult {
+func (s *sourceUnderTest) awaitReceive(done <-chan receiveResult) receiveResult {
 	select {
-	case r := <-over:
+	case r := <-done:
 		if len(r.msgs) == 0 && r.err == nil {
 			s.t.Errorf("receive returned neither messages nor an error")
 		}
@@ -120,16 +120,16 @@ func (s *sourceUnderTest) awaitReceive(over <-chan receiveResult) receiveResult 
 
 func testCloseEndsReceive(t *caseRunner) {
 	w := t.newWorker()
-	over := w.startReceive()
+	done := w.startReceive()
 	w.close()
-	if r := w.awaitReceive(over); len(r.msgs) > 0 {
+	if r := w.awaitReceive(done); len(r.msgs) > 0 {
 		t.Errorf("got messages %v from an empty queue", messageIDs(r.msgs))
 	}
 }
 
 func testCloseLosesNoArrival(t *caseRunner) {
 	w := t.newWorker()
-	over := w.startReceive()
+	done := w.startReceive()
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
@@ -137,7 +137,7 @@ func testCloseLosesNoArrival(t *caseRunner) {
 	}()
 	sent := t.send("first", "second", "third")
 	<-closed
-	w.awaitReceive(over) // the source must requeue any messages that arrived
+	w.awaitReceive(done) // the source must requeue any messages that arrived
 	t.wantRedeliveredSoon(sent, time.Now())
 }
 
@@ -161,15 +161,15 @@ func testCloseHonorsContext(t *caseRunner) {
 func testCloseAfterCancel(t *caseRunner) {
 	w := t.newWorker()
 	ctx, cancel := context.WithCancel(t.ctx)
-	over := make(chan receiveResult, 1)
+	done := make(chan receiveResult, 1)
 	go func() {
 		msgs, err := w.Receive(ctx, 10)
-		over <- receiveResult{msgs, err}
+		done <- receiveResult{msgs, err}
 	}()
 	sleep(time.Second)
 	cancel()
 	sent := t.send("first", "second")
-	w.awaitReceive(over)
+	w.awaitReceive(done)
 	w.close()
 	t.wantRedeliveredSoon(sent, time.Now())
 }
@@ -213,12 +213,12 @@ func testNoGoroutineLeak(t *caseRunner) {
 		_, _ = w.receive(t.ctx, 10, time.Second) // either times out or returns a redelivered message
 		w.close()
 	})
-	var left []string
+	var leaked []string
 	for range 100 { // goroutines may need a moment to exit
-		if left = label.leakedStacks(); len(left) == 0 {
+		if leaked = label.leakedStacks(); len(leaked) == 0 {
 			return
 		}
 		sleep(callTimeout / 100)
 	}
-	t.Errorf("%d goroutines are still running %v after Close:\n%s", len(left), callTimeout, left[0])
+	t.Errorf("%d goroutines are still running %v after Close:\n%s", len(leaked), callTimeout, leaked[0])
 }

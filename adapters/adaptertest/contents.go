@@ -133,7 +133,7 @@ func (r *caseRunner) wantSameAttributes(got, want []queue.Attribute) {
 }
 
 func (r *caseRunner) wantAttribute(attrs []queue.Attribute, want queue.Attribute) {
-	i := slices.IndexFunc(attrs, func(x queue.Attribute) bool { return x.Name == want.Name })
+	i := slices.IndexFunc(attrs, func(a queue.Attribute) bool { return a.Name == want.Name })
 	if i < 0 {
 		r.Errorf("attribute %s is missing", want.Name)
 	} else if got := attrs[i]; !bytes.Equal(got.Value, want.Value) ||
@@ -159,9 +159,9 @@ func testNoSliceAliasing(t *caseRunner) {
 	w.ack(m)
 }
 
-func (r *caseRunner) wantMessageUnmodified(m *queue.Message, by string) {
+func (r *caseRunner) wantMessageUnmodified(m *queue.Message, mutator string) {
 	if len(m.Attributes) != 1 || string(m.Body) != "body" || string(m.Attributes[0].Value) != "value" {
-		r.Fatalf("got %q with %+v after %s changed its copy, want what was sent", m.Body, m.Attributes, by)
+		r.Fatalf("got %q with %+v after %s changed its copy, want what was sent", m.Body, m.Attributes, mutator)
 	}
 }
 
@@ -211,11 +211,11 @@ func (r *caseRunner) wantEqualBytes(what string, got, want []byte) {
 	if bytes.Equal(got, want) {
 		return
 	}
-	same := 0
-	for same < min(len(got), len(want)) && got[same] == want[same] {
-		same++
+	offset := 0
+	for offset < min(len(got), len(want)) && got[offset] == want[offset] {
+		offset++
 	}
-	r.Errorf("got %d bytes for %s, differing at offset %d; want the %d bytes sent", len(got), what, same, len(want))
+	r.Errorf("got %d bytes for %s, differing at offset %d; want the %d bytes sent", len(got), what, offset, len(want))
 }
 
 func messageMetadataCases() []contractCase {

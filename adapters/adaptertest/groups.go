@@ -165,13 +165,13 @@ func testGroupsIndependent(t *caseRunner) {
 	w, other := t.newWorkerPair()
 	sent := map[string][]string{"a": t.sendToGroup("a", 2), "b": t.sendToGroup("b", 2)}
 	head := w.receiveOne()
-	own, free := "b", "a"
-	if slices.Contains(sent[free], head.ID) {
-		own, free = free, own
+	blocked, unblocked := "b", "a"
+	if slices.Contains(sent[unblocked], head.ID) {
+		blocked, unblocked = unblocked, blocked
 	}
 	stop := w.startHeartbeat(head)
 	defer stop()
-	for _, id := range sent[free] {
+	for _, id := range sent[unblocked] {
 		m := other.receiveOne()
 		if m.ID != id {
 			t.Fatalf("got %s while %s is held, want %s from the other group, which should not be blocked",
@@ -181,8 +181,8 @@ func testGroupsIndependent(t *caseRunner) {
 	}
 	stop()
 	w.ack(head)
-	if m := other.receiveOne(); m.ID != sent[own][1] {
-		t.Errorf("got %s, want %s", m.ID, sent[own][1])
+	if m := other.receiveOne(); m.ID != sent[blocked][1] {
+		t.Errorf("got %s, want %s", m.ID, sent[blocked][1])
 	} else {
 		other.ack(m)
 	}

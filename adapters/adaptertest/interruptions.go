@@ -41,9 +41,9 @@ func testCanceledCalls(t *caseRunner) {
 		_ = w.callWithCanceledContext("extend", msgs[2], w.Extend)
 	}
 	_ = w.callWithCanceledContext("abandon", msgs[3], w.Abandon)
-	copied := errors.New("the source has no dead-letter queue")
+	dlqErr := errors.New("the source has no dead-letter queue")
 	if t.queue.DeadLetters != nil {
-		copied = w.callWithCanceledContext("dead letter", msgs[4], func(ctx context.Context, m *queue.Message) error {
+		dlqErr = w.callWithCanceledContext("dead letter", msgs[4], func(ctx context.Context, m *queue.Message) error {
 			return w.DeadLetter(ctx, m, queue.Settlement{Reason: deadletter.Permanent})
 		})
 	}
@@ -55,7 +55,7 @@ func testCanceledCalls(t *caseRunner) {
 	delete(want, msgs[0].ID) // the canceled ack may or may not have taken effect
 	if t.queue.DeadLetters != nil && t.isDeadLettered(msgs[4]) {
 		delete(want, msgs[4].ID)
-	} else if copied == nil {
+	} else if dlqErr == nil {
 		t.Errorf("a canceled dead-letter call returned nil, but wrote no dead letter")
 	}
 	t.wantRedelivered(want)
@@ -63,8 +63,8 @@ func testCanceledCalls(t *caseRunner) {
 
 func (r *caseRunner) wantRedelivered(want map[string]bool) {
 	other := r.newWorker()
-	for end := time.Now().Add(r.harness.VisibilityTimeout + brokerDelayTolerance); len(want) > 0; {
-		msgs, err := other.receive(r.ctx, 10, time.Until(end))
+	for deadline := time.Now().Add(r.harness.VisibilityTimeout + brokerDelayTolerance); len(want) > 0; {
+		msgs, err := other.receive(r.ctx, 10, time.Until(deadline))
 		if err != nil {
 			r.Errorf("%v was lost after a canceled call", slices.Sorted(maps.Keys(want)))
 			return
@@ -102,18 +102,18 @@ func (r *caseRunner) isDeadLettered(m *queue.Message) bool {
 func testCanceledMetadataCalls(t *caseRunner) {
 	w := t.newWorker()
 	caps := w.Describe()
-	checks, knows := caps.Check != nil, caps.MaxRedeliveryAge != nil
-	t.skipUnless(checks || knows, "the source has neither Check nor MaxRedeliveryAge")
+	hasCheck, hasMaxAge := caps.Check != nil, caps.MaxRedeliveryAge != nil
+	t.skipUnless(hasCheck || hasMaxAge, "the source has neither Check nor MaxRedeliveryAge")
 	ctx, cancel := context.WithCancel(t.ctx)
 	cancel()
-	ask := func(what string, call func() error) { // The call may succeed, because its result may be cached.
+	wantReturn := func(what string, call func() error) { // The call may succeed, because its result may be cached.
 		_ = callWithTimeout(t, what+" with a canceled context", callTimeout, call)
 	}
-	if checks {
-		ask("check", func() error { return caps.Check(ctx) })
+	if hasCheck {
+		wantReturn("check", func() error { return caps.Check(ctx) })
 	}
-	if knows {
-		ask("max redelivery", func() error {
+	if hasMaxAge {
+		wantReturn("max redelivery", func() error {
 			_, err := caps.MaxRedeliveryAge(ctx)
 			return err
 		})
@@ -162,30 +162,30 @@ func testCrashLosesNothing(t *caseRunner) {
 		}
 	}
 	w.crash()
-	back := map[string]int{}
-	for _, m := range t.newWorker().drainRedelivered(len(unacked)) {
-		back[m]++
+	redelivered := map[string]int{}
+	for _, id := range t.newWorker().drainRedelivered(len(unacked)) {
+		redelivered[id]++
 	}
 	for _, id := range sent {
 		switch {
-		case unacked[id] && back[id] == 0:
+		case unacked[id] && redelivered[id] == 0:
 			t.Errorf("message %s was lost: it was unacked at the time of the crash and was not redelivered", id)
-		case !unacked[id] && back[id] > 0 && !t.harness.OffsetBased:
+		case !unacked[id] && redelivered[id] > 0 && !t.harness.OffsetBased:
 			t.Errorf("message %s was redelivered even though it was acked", id)
-		case back[id] > 1:
-			t.Errorf("message %s was redelivered %d times, want at most once", id, back[id])
+		case redelivered[id] > 1:
+			t.Errorf("message %s was redelivered %d times, want at most once", id, redelivered[id])
 		}
 	}
 }
 
 // drainRedelivered receives and acks the expected messages, and then waits briefly for unexpected ones.
 func (s *sourceUnderTest) drainRedelivered(expected int) (ids []string) {
-	end := time.Now().Add(s.t.harness.VisibilityTimeout + brokerDelayTolerance)
+	deadline := time.Now().Add(s.t.harness.VisibilityTimeout + brokerDelayTolerance)
 	for {
 		if len(ids) == expected {
-			end = time.Now().Add(2 * time.Second)
+			deadline = time.Now().Add(2 * time.Second)
 		}
-		msgs, err := s.receive(s.t.ctx, 10, time.Until(end))
+		msgs, err := s.receive(s.t.ctx, 10, time.Until(deadline))
 		if err != nil {
 			return ids
 		}
@@ -207,9 +207,9 @@ func testCrashAfterAcks(t *caseRunner) {
 func testCrashInReceive(t *caseRunner) {
 	t.skipUnless(t.queue.Crash != nil, "the harness cannot crash a source in the middle of a call")
 	w := t.newWorker()
-	over := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
-		defer close(over)
+		defer close(done)
 		// Discard the result, because the simulated process dies before it can see it.
 		_, _ = w.receive(t.ctx, 10, t.harness.VisibilityTimeout+brokerDelayTolerance)
 	}()
@@ -218,14 +218,14 @@ func testCrashInReceive(t *caseRunner) {
 	sleep(time.Second / 10) // give the broker time to start delivering the first message
 	sent = append(sent, t.send("second")...)
 	w.crash()
-	back := map[string]bool{}
+	redelivered := map[string]bool{}
 	for _, id := range t.newWorker().drainRedelivered(len(sent)) {
-		back[id] = true
+		redelivered[id] = true
 	}
 	for _, id := range sent {
-		if !back[id] {
+		if !redelivered[id] {
 			t.Errorf("message %s, which was sent just before the crash, was lost", id)
 		}
 	}
-	<-over
+	<-done
 }

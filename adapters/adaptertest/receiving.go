@@ -245,11 +245,11 @@ func testNackWakesReceive(t *caseRunner) {
 	w, other := t.newWorkerPair()
 	t.send("body")
 	m := w.receiveOne()
-	back := other.receiveOneAsync()
+	next := other.receiveOneAsync()
 	sleep(t.harness.Resolution)
 	before := time.Now()
 	w.nack(m, 0)
-	again := <-back
+	again := <-next
 	t.wantMinElapsed(before, 0)
 	other.ack(again...)
 }
@@ -260,11 +260,11 @@ func testExtendKeepsInvisible(t *caseRunner) {
 	t.send("body")
 	last := time.Now()
 	m := w.receiveOne()
-	times := 5
+	extensions := 5
 	if t.harness.FakeTime {
-		times = 40
+		extensions = 40
 	}
-	for range times {
+	for range extensions {
 		other.wantNoMessageUntil(last.Add(t.harness.VisibilityTimeout * 3 / 5))
 		last = time.Now()
 		if err := w.extend(m); err != nil {

@@ -27,14 +27,14 @@ func Run(t *testing.T, harness Harness) {
 		t.Fatal(err)
 	}
 	var wg sync.WaitGroup
-	free := make(chan struct{}, maxParallelCases)
-	for _, p := range allCases() {
-		free <- struct{}{}
+	slots := make(chan struct{}, maxParallelCases)
+	for _, c := range allCases() {
+		slots <- struct{}{}
 		wg.Go(func() { // t.Parallel would cap concurrency at the number of CPUs.
-			defer func() { <-free }()
-			t.Run(p.Name, func(t *testing.T) {
+			defer func() { <-slots }()
+			t.Run(c.Name, func(t *testing.T) {
 				t.Helper()
-				runCase(t, p, &harness)
+				runCase(t, c, &harness)
 			})
 		})
 	}
@@ -43,39 +43,39 @@ func Run(t *testing.T, harness Harness) {
 
 // runCase runs one test case. Failures are reported inside the synctest bubble, because a hung call would make synctest
 // panic before it returns. Skips are reported outside the bubble, because a skip inside it counts as a pass.
-func runCase(t *testing.T, p contractCase, harness *Harness) {
+func runCase(t *testing.T, c contractCase, harness *Harness) {
 	t.Helper()
-	var o caseResult
-	ask := func(t *testing.T) {
+	var result caseResult
+	test := func(t *testing.T) {
 		t.Helper()
-		o = p.run(t.Context(), harness)
-		if err := p.compareWithKnownFailures(o, harness); err != nil {
+		result = c.run(t.Context(), harness)
+		if err := c.compareWithKnownFailures(result, harness); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if harness.FakeTime {
-		synctest.Test(t, ask)
+		synctest.Test(t, test)
 	} else {
-		ask(t)
+		test(t)
 	}
-	if len(o.problems) > 0 {
-		t.Skipf("known failure: %s\n\t%s", harness.KnownFailures[p.Name].Reason, strings.Join(o.problems, "\n\t"))
+	if len(result.problems) > 0 {
+		t.Skipf("known failure: %s\n\t%s", harness.KnownFailures[c.Name].Reason, strings.Join(result.problems, "\n\t"))
 	}
-	if o.skipReason != "" {
-		t.Skip(o.skipReason)
+	if result.skipReason != "" {
+		t.Skip(result.skipReason)
 	}
 }
 
 // compareWithKnownFailures returns an error if the outcome differs from what Harness.KnownFailures predicts.
-func (c contractCase) compareWithKnownFailures(o caseResult, harness *Harness) error {
+func (c contractCase) compareWithKnownFailures(result caseResult, harness *Harness) error {
 	known, isKnown := harness.KnownFailures[c.Name]
 	switch {
-	case o.skipReason != "" && isKnown:
+	case result.skipReason != "" && isKnown:
 		const stale = "the case is listed as a known failure (%s) but was skipped: %s; remove it from KnownFailures"
-		return c.failure(fmt.Sprintf(stale, known.Reason, o.skipReason))
-	case len(o.problems) > 0 && !isKnown:
-		return c.failure(o.problems...)
-	case len(o.problems) == 0 && isKnown && !known.Flaky:
+		return c.failure(fmt.Sprintf(stale, known.Reason, result.skipReason))
+	case len(result.problems) > 0 && !isKnown:
+		return c.failure(result.problems...)
+	case len(result.problems) == 0 && isKnown && !known.Flaky:
 		const passed = "unexpected pass: the case is listed as a known failure (%s); remove it from KnownFailures"
 		return c.failure(fmt.Sprintf(passed, known.Reason))
 	}
@@ -202,7 +202,7 @@ func (h *Harness) validate() error {
 		h.MaxAttributes, h.MaxBodyBytes, h.MaxAttributeBytes)
 	p.AddIf(h.MaxPollTime < 0, "MaxPollTime is %v; it must be positive (0 means the default)", h.MaxPollTime)
 	for name, k := range h.KnownFailures {
-		p.AddIf(!slices.ContainsFunc(allCases(), func(p contractCase) bool { return p.Name == name }),
+		p.AddIf(!slices.ContainsFunc(allCases(), func(c contractCase) bool { return c.Name == name }),
 			"KnownFailures lists %q, which is not a test case: use the name of a subtest of Run", name)
 		p.AddIf(k.Reason == "", "KnownFailures[%q].Reason is empty; explain why the case fails", name)
 	}

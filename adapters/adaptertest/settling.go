@@ -100,12 +100,12 @@ func forEachConcurrently(msgs []*queue.Message, f func(*queue.Message)) {
 func testCancelSparesOtherCalls(t *caseRunner) {
 	w := t.newWorker()
 	msgs := w.sendAndReceive(5)
-	given, cancel := context.WithCancel(t.ctx)
+	ctx, cancel := context.WithCancel(t.ctx)
 	cancel()
 	forEachConcurrently(msgs, func(m *queue.Message) {
 		if m == msgs[0] {
 			err := callWithTimeout(t, "ack with a canceled context", callTimeout, func() error {
-				return w.Ack(given, m)
+				return w.Ack(ctx, m)
 			})
 			if err != nil && !errors.Is(err, context.Canceled) {
 				t.Errorf("got %v from the canceled ack, want nil or context.Canceled", err)
@@ -114,13 +114,13 @@ func testCancelSparesOtherCalls(t *caseRunner) {
 		}
 		w.ack(m)
 	})
-	end := time.Now().Add(2 * (t.harness.VisibilityTimeout + t.harness.Resolution))
+	deadline := time.Now().Add(2 * (t.harness.VisibilityTimeout + t.harness.Resolution))
 	for {
-		back, err := w.receive(t.ctx, 10, time.Until(end))
+		redelivered, err := w.receive(t.ctx, 10, time.Until(deadline))
 		if err != nil {
 			return
 		}
-		for _, m := range back {
+		for _, m := range redelivered {
 			if m.ID != msgs[0].ID {
 				t.Errorf("message %s was redelivered even though its ack succeeded", m.ID)
 			}
@@ -137,16 +137,16 @@ func testSettleDuringReceive(t *caseRunner) {
 	}
 	next := w.receiveOneAsync()
 	sleep(time.Second / 2) // let the Receive start waiting
-	beside := func(what string, call func() error) {
+	wantSuccess := func(what string, call func() error) {
 		if err := callWithTimeout(t, what+" during a Receive", callTimeout, call); err != nil {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	beside("ack", func() error { return w.Ack(t.ctx, msgs[0]) })
+	wantSuccess("ack", func() error { return w.Ack(t.ctx, msgs[0]) })
 	if w.canExtend() {
-		beside("extend", func() error { return w.Extend(t.ctx, msgs[2]) })
+		wantSuccess("extend", func() error { return w.Extend(t.ctx, msgs[2]) })
 	}
-	beside("nack", func() error { return w.Nack(t.ctx, msgs[1], 0) }) // Nack last, because it unblocks Receive.
+	wantSuccess("nack", func() error { return w.Nack(t.ctx, msgs[1], 0) }) // Nack last, because it unblocks Receive.
 	again := <-next
 	if got := messageIDs(again); len(got) != 1 || got[0] != msgs[1].ID {
 		t.Errorf("got %v from Receive, want %s, which was nacked", got, msgs[1].ID)
@@ -231,7 +231,7 @@ func testStaleDeliveryNotHeld(t *caseRunner) {
 	t.send("body")
 	old := w.receiveOne()
 	current := other.receiveOne() // blocks until the visibility timeout expires
-	taken := time.Now()
+	takenAt := time.Now()
 	if !t.harness.FakeTime {
 		// The first worker measures the timeout from when its response arrived, so it may not have seen it expire yet.
 		sleep(t.harness.Resolution)
@@ -240,7 +240,7 @@ func testStaleDeliveryNotHeld(t *caseRunner) {
 	t.wantNotHeld("nack", w.Nack(t.ctx, old, 0))
 	// A broker may either honor or silently ignore an ack for a stale delivery.
 	t.wantNilOrNotHeld("ack", w.Ack(t.ctx, old))
-	if left := t.harness.VisibilityTimeout - time.Since(taken) - t.harness.Resolution; left > 0 {
+	if left := t.harness.VisibilityTimeout - time.Since(takenAt) - t.harness.Resolution; left > 0 {
 		w.wantNoMessageFor(left / 2)
 	}
 	other.ack(current)

@@ -103,9 +103,9 @@ func (r *caseRunner) Skipf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-func (r *caseRunner) skipUnless(ok bool, what string) {
+func (r *caseRunner) skipUnless(ok bool, reason string) {
 	if !ok {
-		r.Skipf("%s", what)
+		r.Skipf("%s", reason)
 	}
 }
 

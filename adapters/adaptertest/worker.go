@@ -82,10 +82,10 @@ func (s *sourceUnderTest) receiveN(n int) []*queue.Message {
 func (s *sourceUnderTest) receiveOne() *queue.Message { return s.receiveN(1)[0] }
 
 func (s *sourceUnderTest) receiveNWithin(n int, d time.Duration) []*queue.Message {
-	end := time.Now().Add(d)
+	deadline := time.Now().Add(d)
 	var got []*queue.Message
 	for len(got) < n {
-		msgs, err := s.receive(s.t.ctx, n-len(got), time.Until(end))
+		msgs, err := s.receive(s.t.ctx, n-len(got), time.Until(deadline))
 		if err != nil {
 			s.t.Fatalf("got %d messages and %v, want %d messages within %v", len(got), err, n, d)
 		}
@@ -118,8 +118,8 @@ func (s *sourceUnderTest) wantNoMessageFor(d time.Duration) {
 
 // wantNoMessageUntil is like wantNoMessageFor but takes a deadline. It does nothing if the deadline has already passed,
 // which can happen on a slow machine.
-func (s *sourceUnderTest) wantNoMessageUntil(end time.Time) {
-	if d := time.Until(end); d > 0 {
+func (s *sourceUnderTest) wantNoMessageUntil(deadline time.Time) {
+	if d := time.Until(deadline); d > 0 {
 		s.wantNoMessageFor(d)
 	}
 }
@@ -222,10 +222,10 @@ func (s *sourceUnderTest) Nack(ctx context.Context, m *queue.Message, delay time
 	return err
 }
 
-// DeadLetter calls Settle with queue.DeadLettered and the details in d.
-func (s *sourceUnderTest) DeadLetter(ctx context.Context, m *queue.Message, d queue.Settlement) error {
-	d.Disposition = queue.DeadLettered
-	_, err := s.Settle(ctx, m, d)
+// DeadLetter calls Settle with queue.DeadLettered and the details in settlement.
+func (s *sourceUnderTest) DeadLetter(ctx context.Context, m *queue.Message, settlement queue.Settlement) error {
+	settlement.Disposition = queue.DeadLettered
+	_, err := s.Settle(ctx, m, settlement)
 	return err
 }
 
