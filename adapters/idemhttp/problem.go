@@ -25,9 +25,9 @@ func nonRetryableProblem(status int, code, detail string) *problemResponse {
 	return &problemResponse{status: status, code: code, detail: detail}
 }
 
-func retryableProblem(status int, code, detail string, after time.Duration) *problemResponse {
+func retryableProblem(status int, code, detail string, wait time.Duration) *problemResponse {
 	return &problemResponse{
-		status: status, code: code, detail: detail + " Retry with the same key.", retryAfter: max(after, time.Second),
+		status: status, code: code, detail: detail + " Retry with the same key.", retryAfter: max(wait, time.Second),
 	}
 }
 
@@ -79,17 +79,17 @@ func badBodyProblem(err error) *problemResponse {
 
 // toResult encodes the problem in RFC 9457 format, or with Config.ProblemBody if that is set.
 func (p *problemResponse) toResult(cfg *Config) dedupe.Result {
-	kind := "about:blank"
+	typeURI := "about:blank"
 	headers := map[string]string{}
 	if cfg.ProblemBaseURL != "" {
-		kind = cfg.ProblemBaseURL + p.code
-		headers["Link"] = "<" + kind + `>; rel="describedby"`
+		typeURI = cfg.ProblemBaseURL + p.code
+		headers["Link"] = "<" + typeURI + `>; rel="describedby"`
 	}
 	if p.retryAfter > 0 {
 		headers["Retry-After"] = fmt.Sprintf("%.0f", math.Ceil(p.retryAfter.Seconds()))
 	}
 	res := engine.JSONResult(map[string]any{
-		"type": kind, "title": http.StatusText(p.status), "status": p.status,
+		"type": typeURI, "title": http.StatusText(p.status), "status": p.status,
 		"code": p.code, "detail": p.detail, "retryable": p.retryAfter > 0,
 	})
 	res.ContentType = "application/problem+json"

@@ -76,8 +76,8 @@ func (r *responseRecorder) Write(p []byte) (int, error) {
 // stay buffered until the outcome is recorded.
 func (r *responseRecorder) Flush() {
 	r.WriteHeader(http.StatusOK)
-	events := strings.HasPrefix(r.headerSnapshot.Get("Content-Type"), "text/event-stream")
-	if r.sent || events && r.status != http.StatusNoContent { // Flushing a 204 would send the complete response.
+	eventStream := strings.HasPrefix(r.headerSnapshot.Get("Content-Type"), "text/event-stream")
+	if r.sent || eventStream && r.status != http.StatusNoContent { // Flushing a 204 would send the complete response.
 		r.startStreaming()
 		_ = http.NewResponseController(r.client).Flush() // An http.Flusher cannot report errors.
 	}
@@ -157,13 +157,13 @@ func (r *responseRecorder) handlerHeaderValues(name string) []string {
 // handlerHeaders returns the headers that the handler set. Headers from outer middleware are not stored, because that
 // middleware sets them again on a replay.
 func (r *responseRecorder) handlerHeaders() map[string]string {
-	own := make(map[string]string, len(r.headerSnapshot))
+	headers := make(map[string]string, len(r.headerSnapshot))
 	for name := range r.headerSnapshot {
 		if values := r.handlerHeaderValues(name); len(values) > 0 {
-			own[name] = strings.Join(values, ", ") // Equivalent to separate lines; see RFC 9110, section 5.3.
+			headers[name] = strings.Join(values, ", ") // Equivalent to separate lines; see RFC 9110, section 5.3.
 		}
 	}
-	return own
+	return headers
 }
 
 // sendHeaders applies the handler's header changes to the client's response, including headers that are never stored,
@@ -182,8 +182,8 @@ func (r *responseRecorder) sendHeaders() {
 }
 
 // mergeResultHeaders merges a result's headers into h, which holds the headers set by outer middleware.
-func mergeResultHeaders(h http.Header, own map[string]string) {
-	for name, value := range own {
+func mergeResultHeaders(h http.Header, headers map[string]string) {
+	for name, value := range headers {
 		if name = http.CanonicalHeaderKey(name); isAdditiveHeader(name) {
 			h.Add(name, value)
 		} else {
@@ -198,11 +198,11 @@ func gunzipIfNeeded(r *http.Request, res dedupe.Result) dedupe.Result {
 	if res.Headers["Content-Encoding"] != "gzip" || acceptsGzip(r) {
 		return res
 	}
-	zip, err := gzip.NewReader(bytes.NewReader(res.Body))
+	zr, err := gzip.NewReader(bytes.NewReader(res.Body))
 	if err != nil {
 		return res
 	}
-	if body, err := io.ReadAll(io.LimitReader(zip, maxBufferedBody+1)); err == nil && len(body) <= maxBufferedBody {
+	if body, err := io.ReadAll(io.LimitReader(zr, maxBufferedBody+1)); err == nil && len(body) <= maxBufferedBody {
 		res.Body = body
 		res.Headers = maps.Clone(res.Headers)
 		delete(res.Headers, "Content-Encoding")

@@ -42,15 +42,15 @@ func (t *Transport) sendOnce(req *http.Request, body []byte) attemptResult {
 
 	// Clear GetBody so that http.Transport does not add retries of its own (see its documentation). It can still resend
 	// a request that has no body, so count how many times the request is written.
-	var copies atomic.Int32
-	try := req.Clone(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { copies.Add(1) }}))
-	try.GetBody = nil
-	try.ContentLength = int64(len(body))
-	try.Body = http.NoBody
+	var sends atomic.Int32
+	clone := req.Clone(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { sends.Add(1) }}))
+	clone.GetBody = nil
+	clone.ContentLength = int64(len(body))
+	clone.Body = http.NoBody
 	if len(body) > 0 {
-		try.Body = io.NopCloser(bytes.NewReader(body))
+		clone.Body = io.NopCloser(bytes.NewReader(body))
 	}
-	resp, err := t.Base.RoundTrip(try)
+	resp, err := t.Base.RoundTrip(clone)
 	if err != nil {
 		cancel(err)
 		return attemptResult{err: context.Cause(ctx)}
@@ -63,7 +63,7 @@ func (t *Transport) sendOnce(req *http.Request, body []byte) attemptResult {
 		_ = resp.Body.Close()
 		return attemptResult{err: err}
 	}
-	return attemptResult{resp: resp, bodyPrefix: head, resent: copies.Load() > 1}
+	return attemptResult{resp: resp, bodyPrefix: head, resent: sends.Load() > 1}
 }
 
 func (a attemptResult) close() {
@@ -112,17 +112,17 @@ func (a attemptResult) decideRetry(wasUnknown bool) attemptVerdict {
 		return attemptVerdict{retry: !untrusted, outcomeUnknown: true}
 	}
 	status := a.resp.StatusCode
-	switch m := httpoutcome.Classify(status, a.resp.Header, a.bodyPrefix); {
-	case m.Outcome == httpoutcome.Unknown:
-		return attemptVerdict{retry: m.Retryable, outcomeUnknown: true}
-	case !wasUnknown && !a.resent, m.Replayed, status < http.StatusMultipleChoices:
-		return attemptVerdict{retry: m.Retryable}
+	switch class := httpoutcome.Classify(status, a.resp.Header, a.bodyPrefix); {
+	case class.Outcome == httpoutcome.Unknown:
+		return attemptVerdict{retry: class.Retryable, outcomeUnknown: true}
+	case !wasUnknown && !a.resent, class.Replayed, status < http.StatusMultipleChoices:
+		return attemptVerdict{retry: class.Retryable}
 	default:
 		// An earlier send of the request may have taken effect. This response does not rule that out, because it may
 		// come from a gateway or be caused by the earlier send ("locked", "exists"). Therefore retry even after a
 		// rejection: if the server stored it as the key's outcome, the next response will be marked as a replay and can
 		// be trusted.
-		return attemptVerdict{retry: m.Retryable || m.Outcome == httpoutcome.Declined, outcomeUnknown: true}
+		return attemptVerdict{retry: class.Retryable || class.Outcome == httpoutcome.Declined, outcomeUnknown: true}
 	}
 }
 

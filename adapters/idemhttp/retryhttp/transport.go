@@ -70,11 +70,11 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err := checkRedirect(req); err != nil {
 		return nil, err
 	}
-	filled, err := t.withDefaults()
+	configured, err := t.withDefaults()
 	if err = errors.Join(readErr, err); err != nil {
 		return nil, fmt.Errorf("retryhttp: nothing was sent: %w", err)
 	}
-	return filled.sendWithRetries(req, body)
+	return configured.sendWithRetries(req, body)
 }
 
 // checkRedirect returns an error if req results from a redirect whose target cannot be trusted to report the
@@ -142,8 +142,8 @@ func (t *Transport) sendWithRetries(req *http.Request, body []byte) (*http.Respo
 
 // waitBeforeRetry waits before a retry. It returns false if the wait is too long or ctx is done.
 func (t *Transport) waitBeforeRetry(ctx context.Context, retryAfter, jitter time.Duration) bool {
-	deadline, limited := ctx.Deadline()
-	if retryAfter > t.MaxRetryAfter || limited && retryAfter > time.Until(deadline) {
+	deadline, hasDeadline := ctx.Deadline()
+	if retryAfter > t.MaxRetryAfter || hasDeadline && retryAfter > time.Until(deadline) {
 		return false
 	}
 	// Add jitter to Retry-After so that clients that received the same value do not all retry at once.
