@@ -61,12 +61,12 @@ func closeTimeout(ctx context.Context) time.Duration {
 	return min(max(time.Until(deadline)-closeMargin, minCloseTimeout), maxCloseTimeout)
 }
 
-// closeWithin shuts the source down and returns after at most limit, even if the shutdown hangs. A context is not
+// closeWithin shuts the source down and returns after at most timeout, even if the shutdown hangs. A context is not
 // enough, because some waits cannot be canceled: a commit during a rebalance holds a lock that the final commit needs,
 // and each client waits up to a second for the broker to accept its final metrics.
-func (s *Source) closeWithin(ctx context.Context, limit time.Duration) {
+func (s *Source) closeWithin(ctx context.Context, timeout time.Duration) {
 	defer close(s.closeDone)
-	if !runWithTimeout(limit, func() { s.shutDown(ctx, limit) }) {
+	if !runWithTimeout(timeout, func() { s.shutDown(ctx, timeout) }) {
 		s.cfg.Logger.WarnContext(ctx, "the broker did not respond while the source was closing; "+
 			"finished messages may be redelivered as duplicates", "group", s.cfg.Group)
 	}
@@ -74,10 +74,10 @@ func (s *Source) closeWithin(ctx context.Context, limit time.Duration) {
 
 // shutDown makes the final commit, leaves the group and closes the clients. The commit has an earlier deadline, so that
 // there is still time to leave the group if it is slow.
-func (s *Source) shutDown(ctx context.Context, limit time.Duration) {
-	leaving, cancel := context.WithTimeout(ctx, limit)
+func (s *Source) shutDown(ctx context.Context, timeout time.Duration) {
+	leaveCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	committing, cancel := context.WithTimeout(ctx, limit-clientLeaveTimeout-leaveRequestTimeout)
+	commitCtx, cancel := context.WithTimeout(ctx, timeout-clientLeaveTimeout-leaveRequestTimeout)
 	defer cancel()
 
 	s.mu.Lock()
@@ -86,11 +86,11 @@ func (s *Source) shutDown(ctx context.Context, limit time.Duration) {
 	if client != nil {
 		stopTasks()
 		// A commit during a rebalance may hang while holding commitMu, so stop waiting in time to leave the group.
-		runWithTimeout(limit-clientLeaveTimeout-leaveRequestTimeout, func() {
+		runWithTimeout(timeout-clientLeaveTimeout-leaveRequestTimeout, func() {
 			s.tasks.Wait()
-			s.releaseAllPartitions(committing)
+			s.releaseAllPartitions(commitCtx)
 		})
-		s.leaveGroup(leaving, client)
+		s.leaveGroup(leaveCtx, client)
 	}
 	if s.configErr == nil {
 		s.producer.close()
@@ -131,17 +131,17 @@ func (s *Source) leaveGroup(ctx context.Context, client *kgo.Client) {
 	_, _ = req.RequestWith(ctx, s.producer.client) // On failure, the member is removed when its session expires.
 }
 
-// runWithTimeout runs f and reports whether it returned within limit. If not, f keeps running in the background.
-func runWithTimeout(limit time.Duration, f func()) bool {
-	ended := make(chan struct{})
+// runWithTimeout runs f and reports whether it returned within timeout. If not, f keeps running in the background.
+func runWithTimeout(timeout time.Duration, f func()) bool {
+	done := make(chan struct{})
 	go func() {
-		defer close(ended)
+		defer close(done)
 		f()
 	}()
-	t := time.NewTimer(limit)
+	t := time.NewTimer(timeout)
 	defer t.Stop()
 	select {
-	case <-ended:
+	case <-done:
 		return true
 	case <-t.C:
 		return false

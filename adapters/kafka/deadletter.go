@@ -45,11 +45,11 @@ func (s *Source) deadLetter(
 	return nil
 }
 
-func appendDeadLetterHeaders(all []kgo.RecordHeader, settlement queue.Settlement) []kgo.RecordHeader {
+func appendDeadLetterHeaders(headers []kgo.RecordHeader, settlement queue.Settlement) []kgo.RecordHeader {
 	for _, a := range dlqmeta.AttributesFor(settlement) {
-		all = appendHeader(all, a.Name, a.Value)
+		headers = appendHeader(headers, a.Name, a.Value)
 	}
-	return all
+	return headers
 }
 
 // deadLetterStub builds a dead letter that omits the record's value. The stub points to the record's actual location,
@@ -57,8 +57,8 @@ func appendDeadLetterHeaders(all []kgo.RecordHeader, settlement queue.Settlement
 func (s *Source) deadLetterStub(
 	r *recordDelivery, settlement queue.Settlement, key []byte, headers []kgo.RecordHeader,
 ) *kgo.Record {
-	rest := &recordCopy{offset: r.offset, timestamp: r.sentAt(), key: key, headers: headers}
-	stub := s.copyWithOriginHeaders(&recordDelivery{recordCopy: rest, part: r.part}, s.cfg.DeadLetter)
+	stripped := &recordCopy{offset: r.offset, timestamp: r.sentAt(), key: key, headers: headers}
+	stub := s.copyWithOriginHeaders(&recordDelivery{recordCopy: stripped, part: r.part}, s.cfg.DeadLetter)
 	stub.Headers = appendHeader(stub.Headers, deadletter.AttributeStub, strconv.Itoa(len(r.value)))
 	stub.Headers = appendDeadLetterHeaders(stub.Headers, settlement)
 	return stub
@@ -106,11 +106,11 @@ func (s *Source) copyWithOriginHeaders(r *recordDelivery, topic string) *kgo.Rec
 	return c
 }
 
-func appendHeader(all []kgo.RecordHeader, name, value string) []kgo.RecordHeader {
+func appendHeader(headers []kgo.RecordHeader, name, value string) []kgo.RecordHeader {
 	if value == "" {
-		return all
+		return headers
 	}
-	return append(all, kgo.RecordHeader{Key: name, Value: []byte(value)})
+	return append(headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
 }
 
 // forwardingHeaders holds the parsed Claimonce- headers of a record that was forwarded to the dead-letter topic, to the
@@ -137,15 +137,15 @@ func parseForwardingHeaders(headers []kgo.RecordHeader) *forwardingHeaders {
 	if !slices.ContainsFunc(headers, func(h kgo.RecordHeader) bool { return dlqmeta.IsReservedAttribute(h.Key) }) {
 		return nil
 	}
-	c := &forwardingHeaders{}
+	f := &forwardingHeaders{}
 	for _, h := range headers {
 		if dlqmeta.IsReservedAttribute(h.Key) {
-			c.parseHeader(h)
+			f.parseHeader(h)
 		} else {
-			c.original = append(c.original, h)
+			f.original = append(f.original, h)
 		}
 	}
-	return c
+	return f
 }
 
 func (f *forwardingHeaders) parseHeader(h kgo.RecordHeader) {
@@ -194,16 +194,16 @@ func (c *recordCopy) originalHeaders() []kgo.RecordHeader {
 // DeadLetterAttributes returns the Claimonce- headers, which are omitted from the message's attributes, so that
 // [deadletter.Read] can report why the record was dead-lettered. It returns nil for a record in the Retry topic, where
 // the headers only explain the delay.
-func (r *recordDelivery) DeadLetterAttributes() (ours []queue.Attribute) {
+func (r *recordDelivery) DeadLetterAttributes() (attrs []queue.Attribute) {
 	if r.part.isRetryTopic {
 		return nil
 	}
 	for _, h := range r.headers {
 		if dlqmeta.IsReservedAttribute(h.Key) {
-			ours = append(ours, queue.Attribute{Name: h.Key, Value: slices.Clone(h.Value)})
+			attrs = append(attrs, queue.Attribute{Name: h.Key, Value: slices.Clone(h.Value)})
 		}
 	}
-	return ours
+	return attrs
 }
 
 // sentAt returns when the record was first sent.
@@ -254,15 +254,15 @@ func (s *Source) Redrive(ctx context.Context, m *queue.Message, topic string, fo
 	if !s.canCommitRedrive(r) {
 		return fmt.Errorf("kafka: %s message %s: %w", what, m.ID, errTooManyRedriveGaps)
 	}
-	back := &kgo.Record{Topic: topic, Key: r.key, Value: r.value, Headers: slices.Clone(r.originalHeaders())}
+	rec := &kgo.Record{Topic: topic, Key: r.key, Value: r.value, Headers: slices.Clone(r.originalHeaders())}
 	if r.forwarded != nil {
-		back.Headers = appendHeader(back.Headers, deadletter.AttributeSource, r.forwarded.source)
+		rec.Headers = appendHeader(rec.Headers, deadletter.AttributeSource, r.forwarded.source)
 	}
-	back.Headers = appendHeader(back.Headers, deadletter.AttributeIdentity, m.Identity)
+	rec.Headers = appendHeader(rec.Headers, deadletter.AttributeIdentity, m.Identity)
 	if t := r.sentAt(); !t.IsZero() {
-		back.Headers = appendHeader(back.Headers, deadletter.AttributeSentAt, dlqmeta.FormatTime(t))
+		rec.Headers = appendHeader(rec.Headers, deadletter.AttributeSentAt, dlqmeta.FormatTime(t))
 	}
-	if err := s.producer.produce(ctx, back); err != nil {
+	if err := s.producer.produce(ctx, rec); err != nil {
 		if isRecordError(err) {
 			err = fmt.Errorf("%w: %w", dlqmeta.ErrRedriveRejected, err)
 		}
@@ -275,7 +275,7 @@ func (s *Source) Redrive(ctx context.Context, m *queue.Message, topic string, fo
 
 // wrongTopicAdvice says what to do with a dead letter that did not come from topic.
 func wrongTopicAdvice(m *queue.Message, topic string) string {
-	if written, _ := deadletter.Read(m); dlqmeta.IsForeignRetry(written.Detail) {
+	if meta, _ := deadletter.Read(m); dlqmeta.IsForeignRetry(meta.Detail) {
 		return dlqmeta.ForeignRetryAdvice
 	}
 	return "send it there, not to " + topic

@@ -52,9 +52,9 @@ func (s *Source) Ack(ctx context.Context, m *queue.Message) error {
 }
 
 // DeadLetter settles m as dead-lettered.
-func (s *Source) DeadLetter(ctx context.Context, m *queue.Message, d queue.Settlement) error {
-	d.Disposition = queue.DeadLettered
-	_, err := s.Settle(ctx, m, d)
+func (s *Source) DeadLetter(ctx context.Context, m *queue.Message, settlement queue.Settlement) error {
+	settlement.Disposition = queue.DeadLettered
+	_, err := s.Settle(ctx, m, settlement)
 	return err
 }
 

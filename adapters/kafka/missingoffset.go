@@ -78,7 +78,7 @@ func (s *Source) missingOffsetRequest(p *assignedPartition) *kmsg.OffsetFetchReq
 func (s *Source) resumeAtCommittedOffset(
 	ctx context.Context, p *assignedPartition, commit kmsg.OffsetFetchResponseGroupTopicPartition,
 ) {
-	at, ok := s.validateOffsetEpoch(ctx, p, kgo.EpochOffset{Epoch: commit.LeaderEpoch, Offset: commit.Offset})
+	pos, ok := s.validateOffsetEpoch(ctx, p, kgo.EpochOffset{Epoch: commit.LeaderEpoch, Offset: commit.Offset})
 	if !ok {
 		return
 	}
@@ -92,8 +92,8 @@ func (s *Source) resumeAtCommittedOffset(
 	p.lacksOffset = false
 	s.initOffsetTracker(p.topicPartition, commit.ErrorCode, commit.Offset, commit.Metadata)
 	s.mu.Unlock()
-	if at.Offset >= 0 {
-		s.client.SetOffsets(map[string]map[int32]kgo.EpochOffset{p.topic: {p.partition: at}})
+	if pos.Offset >= 0 {
+		s.client.SetOffsets(map[string]map[int32]kgo.EpochOffset{p.topic: {p.partition: pos}})
 	}
 	s.client.ResumeFetchPartitions(addToTopicMap(nil, p.topicPartition))
 }
@@ -101,20 +101,20 @@ func (s *Source) resumeAtCommittedOffset(
 // validateOffsetEpoch rewinds a committed offset if a later leader truncated the log below it. The client performs this
 // check only for offsets that it fetched itself.
 func (s *Source) validateOffsetEpoch(
-	ctx context.Context, p *assignedPartition, at kgo.EpochOffset,
+	ctx context.Context, p *assignedPartition, pos kgo.EpochOffset,
 ) (_ kgo.EpochOffset, ok bool) {
-	if at.Offset < 0 || at.Epoch < 0 {
-		return at, true
+	if pos.Offset < 0 || pos.Epoch < 0 {
+		return pos, true
 	}
 	var req kadm.OffsetForLeaderEpochRequest
-	req.Add(p.topic, p.partition, at.Epoch)
+	req.Add(p.topic, p.partition, pos.Epoch)
 	ends, err := kadm.NewClient(s.producer.client).OffsetForLeaderEpoch(ctx, req)
 	end, found := ends[p.topic][p.partition]
 	if err != nil || !found || end.Err != nil {
-		return at, false
+		return pos, false
 	}
-	if 0 <= end.EndOffset && end.EndOffset < at.Offset {
+	if 0 <= end.EndOffset && end.EndOffset < pos.Offset {
 		return kgo.EpochOffset{Epoch: end.LeaderEpoch, Offset: end.EndOffset}, true
 	}
-	return at, true
+	return pos, true
 }

@@ -51,11 +51,11 @@ func TestServerRebalanceBehindAMillionFinishedRecords(t *testing.T) {
 		}
 		x.produce(records...)
 		for i := range records {
-			d := queue.Settlement{Disposition: queue.Acked}
+			settlement := queue.Settlement{Disposition: queue.Acked}
 			if i == 0 {
-				d.Disposition = queue.DeadLettered
+				settlement.Disposition = queue.DeadLettered
 			}
-			if _, err := old.Settle(t.Context(), receive(t, old), d); err != nil {
+			if _, err := old.Settle(t.Context(), receive(t, old), settlement); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -45,9 +45,9 @@ func (s *Source) seekRewoundPartitions() {
 		}
 	}
 	s.mu.Unlock()
-	for _, x := range starts {
+	for _, commit := range starts {
 		s.client.SetOffsets(map[string]map[int32]kgo.EpochOffset{
-			x.part.topic: {x.part.partition: {Epoch: x.epoch, Offset: x.offset}},
+			commit.part.topic: {commit.part.partition: {Epoch: commit.epoch, Offset: commit.offset}},
 		})
 	}
 }

@@ -32,9 +32,9 @@ type boundedDecompressor struct {
 	bytesUsed atomic.Int64
 }
 
-func newDecompressor(from *kgo.Client) *boundedDecompressor {
-	inner, _ := from.OptValue(kgo.WithDecompressor).(kgo.Decompressor)
-	limit, _ := from.OptValue(kgo.MaxDecompressBatchBytes).(int)
+func newDecompressor(client *kgo.Client) *boundedDecompressor {
+	inner, _ := client.OptValue(kgo.WithDecompressor).(kgo.Decompressor)
+	limit, _ := client.OptValue(kgo.MaxDecompressBatchBytes).(int)
 	return &boundedDecompressor{inner: inner, budget: 2 * int64(limit)}
 }
 
