@@ -77,8 +77,8 @@ type storedMessage struct {
 }
 
 // requeue ends the current delivery, which invalidates its receipt.
-func (m *storedMessage) requeue(visible time.Time) {
-	m.visibleAt = visible
+func (m *storedMessage) requeue(visibleAt time.Time) {
+	m.visibleAt = visibleAt
 	m.holder = nil
 	m.deliveryID = 0
 }
@@ -162,7 +162,7 @@ func (q *Queue) wakeReceivers() {
 // closed or until next, when a hidden message becomes visible. A hidden message blocks the rest of its group.
 func (q *Queue) takeVisible(
 	s *source, limit int,
-) (got []*storedMessage, changed <-chan struct{}, next time.Time, err error) {
+) (msgs []*storedMessage, changed <-chan struct{}, next time.Time, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if s.closed {
@@ -171,7 +171,7 @@ func (q *Queue) takeVisible(
 	now := time.Now()
 	blocked := map[string]bool{}
 	for _, m := range q.messages {
-		if len(got) == limit {
+		if len(msgs) == limit {
 			break
 		}
 		if m.visibleAt.After(now) {
@@ -193,9 +193,9 @@ func (q *Queue) takeVisible(
 		m.holder = s
 		m.revoked = make(chan struct{})
 		held := *m
-		got = append(got, &held)
+		msgs = append(msgs, &held)
 	}
-	return got, q.changed, next, nil
+	return msgs, q.changed, next, nil
 }
 
 // indexOf returns a message's index, or -1 if it is gone. The caller holds mu.

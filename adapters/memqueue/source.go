@@ -44,12 +44,12 @@ func (s *source) Receive(ctx context.Context, limit int) ([]*queue.Message, erro
 		if err := ctx.Err(); err != nil {
 			return nil, fmt.Errorf("memqueue: receive: %w", err)
 		}
-		got, changed, next, err := s.q.takeVisible(s, max(limit, 1))
+		msgs, changed, next, err := s.q.takeVisible(s, max(limit, 1))
 		if err != nil {
 			return nil, fmt.Errorf("memqueue: receive: %w", err)
 		}
-		if len(got) > 0 {
-			return s.q.toQueueMessages(got), nil
+		if len(msgs) > 0 {
+			return s.q.toQueueMessages(msgs), nil
 		}
 		if err := waitForChange(ctx, changed, next); err != nil {
 			return nil, fmt.Errorf("memqueue: receive: %w", err)
@@ -84,19 +84,19 @@ type receipt struct {
 func (q *Queue) toQueueMessages(messages []*storedMessage) []*queue.Message {
 	out := make([]*queue.Message, 0, len(messages))
 	for _, m := range messages {
-		v := &queue.Message{
+		qm := &queue.Message{
 			ID: m.id, Group: m.Group, Body: slices.Clone(m.Body), SentAt: m.sentAt,
 			ReceiveCount: m.receiveCount, Identity: m.Identity, Revoked: m.revoked,
 			Receipt: receipt{q, m.id, m.deliveryID},
 		}
 		for name, value := range m.Attributes {
-			v.Attributes = append(v.Attributes, queue.Attribute{Name: name, Value: []byte(value)})
+			qm.Attributes = append(qm.Attributes, queue.Attribute{Name: name, Value: []byte(value)})
 		}
 		for name, value := range m.BinaryAttributes {
-			v.Attributes = append(v.Attributes, queue.Attribute{Name: name, Value: slices.Clone(value), Binary: true})
+			qm.Attributes = append(qm.Attributes, queue.Attribute{Name: name, Value: slices.Clone(value), Binary: true})
 		}
-		slices.SortFunc(v.Attributes, func(a, b queue.Attribute) int { return strings.Compare(a.Name, b.Name) })
-		out = append(out, v)
+		slices.SortFunc(qm.Attributes, func(a, b queue.Attribute) int { return strings.Compare(a.Name, b.Name) })
+		out = append(out, qm)
 	}
 	return out
 }
