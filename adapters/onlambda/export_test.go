@@ -13,9 +13,9 @@ import (
 func SQSWithExit(
 	exit func(error), out io.Writer, cfg consumer.Config, flush ...func(context.Context) error,
 ) func(context.Context, json.RawMessage) error {
-	f := newLambdaHandler(cfg, flush)
-	f.leakGuard.exit = exit
-	f.metrics.out = out
-	f.metrics.functionName = "claimonce-refunds"
-	return f.serve
+	h := newLambdaHandler(cfg, flush)
+	h.leakGuard.exit = exit
+	h.metrics.out = out
+	h.metrics.functionName = "claimonce-refunds"
+	return h.serve
 }
