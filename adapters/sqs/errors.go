@@ -39,8 +39,8 @@ func errorCode(err error) string {
 	code := ""
 	if e, ok := errors.AsType[*batchEntryError](err); ok {
 		code = e.code
-	} else if api, ok := errors.AsType[smithy.APIError](err); ok {
-		code = api.ErrorCode()
+	} else if apiErr, ok := errors.AsType[smithy.APIError](err); ok {
+		code = apiErr.ErrorCode()
 	}
 	code = strings.TrimPrefix(code, "com.amazonaws.sqs#")
 	return strings.TrimPrefix(code, "AWS.SimpleQueueService.")
@@ -55,23 +55,23 @@ func (s *Source) wrapQueueError(what, name string, err error) error {
 	if err == nil {
 		return nil
 	}
-	where := "sqs: " + what + " " + name
+	prefix := "sqs: " + what + " " + name
 	if s.connectOnce.IsConnected() {
-		where += " in region " + s.client.Options().Region
+		prefix += " in region " + s.client.Options().Region
 	}
 	switch {
 	case errors.Is(err, queue.ErrNotHeld):
 	case isHandleRejected(err):
-		return fmt.Errorf("%s: %w: %s: %w", where, queue.ErrNotHeld, invalidReceiptHandleReason(err), err)
+		return fmt.Errorf("%s: %w: %s: %w", prefix, queue.ErrNotHeld, invalidReceiptHandleReason(err), err)
 	default:
 		if hint := errorAdvice(err); hint != "" {
-			return fmt.Errorf("%s: %w: %s: %w", where, queue.ErrMisconfigured, hint, err)
+			return fmt.Errorf("%s: %w: %s: %w", prefix, queue.ErrMisconfigured, hint, err)
 		}
 		if hint := quotaHint(err); hint != "" {
-			return fmt.Errorf("%s: %s: %w", where, hint, err)
+			return fmt.Errorf("%s: %s: %w", prefix, hint, err)
 		}
 	}
-	return fmt.Errorf("%s: %w", where, err)
+	return fmt.Errorf("%s: %w", prefix, err)
 }
 
 // isHandleRejected reports whether SQS rejected the receipt handle, which ends the delivery.

@@ -349,9 +349,9 @@ func TestServerAcceptsOutboxMessages(t *testing.T) {
 		var all []dedupe.OutboxMessage
 		var want []string
 		for i := range 11 {
-			o := outboxMessage(queue, i)
-			o.Group = "g"
-			all, want = append(all, o), append(want, string(o.Body))
+			m := outboxMessage(queue, i)
+			m.Group = "g"
+			all, want = append(all, m), append(want, string(m.Body))
 		}
 		sender := adapter.NewSender(adapter.SenderConfig{Client: h.client})
 		if err := sender.Send(t.Context(), outboxBatch(all...)); err != nil {

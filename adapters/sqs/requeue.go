@@ -60,17 +60,17 @@ func (s *Source) requeue(ctx context.Context, ds []*delivery) {
 		if len(batch) == 0 {
 			continue
 		}
-		var failed error
+		var lastErr error
 		s.changeVisibilityBatch(ctx, changes, func(i int, err error) {
 			batch[i].unlockVisibility(stateAfterNack(err))
 			if err != nil {
-				failed = err
+				lastErr = err
 			}
 		})
 		s.untrackDelivery(batch...)
-		if failed != nil {
+		if lastErr != nil {
 			s.cfg.Logger.WarnContext(ctx, "messages could not be requeued; they reappear after the visibility timeout",
-				"queue", queueNameOf(s.url), "err", failed)
+				"queue", queueNameOf(s.url), "err", lastErr)
 		}
 	}
 }

@@ -68,8 +68,8 @@ func (s *Source) nack(ctx context.Context, m *queue.Message, delay time.Duration
 	}
 	delay = min(delay, maxVisibility) + time.Second - 1 // Round up, because wholeSeconds truncates.
 	delay = max(min(delay, d.maxVisibilityTimeout()), 0)
-	return s.wrapError(what, s.visibilityChanges.submitAndWait(ctx, visibilityChange{d.handle, wholeSeconds(delay)},
-		nil,
+	return s.wrapError(what, s.visibilityChanges.submitAndWait(ctx,
+		visibilityChange{d.handle, wholeSeconds(delay)}, nil,
 		func(err error) {
 			st := stateAfterNack(err)
 			d.unlockVisibility(st)
@@ -141,7 +141,7 @@ var errMaxVisibility = fmt.Errorf("%w: SQS hides a message for at most %v after 
 // visibilityRemaining returns how much longer SQS can hide the message.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ChangeMessageVisibility.html
 func (d *delivery) visibilityRemaining() time.Duration {
-	return maxVisibility - time.Since(d.receivedAt)
+	return maxVisibility - time.Since(d.polledAt)
 }
 
 // maxVisibilityTimeout returns the longest visibility timeout that is safe to request.
