@@ -16,9 +16,9 @@ type LazyConnector struct {
 // NewLazyConnector returns a LazyConnector that calls connect until it succeeds.
 // A nil connect means that the client already exists.
 func NewLazyConnector(connect func(context.Context) error) *LazyConnector {
-	o := &LazyConnector{connect: connect, lock: make(chan struct{}, 1)}
-	o.done.Store(connect == nil)
-	return o
+	c := &LazyConnector{connect: connect, lock: make(chan struct{}, 1)}
+	c.done.Store(connect == nil)
+	return c
 }
 
 // IsConnected reports whether the client exists. If so, the caller may read what connect has written.

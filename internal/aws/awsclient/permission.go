@@ -10,10 +10,10 @@ import (
 // MissingPermission returns the IAM action that was denied, such as "sqs:SendMessage", or "" if err is not an
 // access-denied error.
 func MissingPermission(err error) string {
-	response, responded := errors.AsType[smithy.APIError](err)
-	call, made := errors.AsType[*smithy.OperationError](err)
-	if !responded || !made || !strings.HasPrefix(response.ErrorCode(), "AccessDenied") {
+	apiErr, isAPIErr := errors.AsType[smithy.APIError](err)
+	opErr, isOpErr := errors.AsType[*smithy.OperationError](err)
+	if !isAPIErr || !isOpErr || !strings.HasPrefix(apiErr.ErrorCode(), "AccessDenied") {
 		return ""
 	}
-	return strings.ToLower(call.ServiceID) + ":" + call.OperationName
+	return strings.ToLower(opErr.ServiceID) + ":" + opErr.OperationName
 }

@@ -13,17 +13,17 @@ import (
 
 // IsOverloaded reports whether err is a throttling response or a server-side failure.
 func IsOverloaded(err error) bool {
-	if response, ok := errors.AsType[smithy.APIError](err); ok {
-		if _, throttled := retry.DefaultThrottleErrorCodes[response.ErrorCode()]; throttled {
+	if apiErr, ok := errors.AsType[smithy.APIError](err); ok {
+		if _, throttled := retry.DefaultThrottleErrorCodes[apiErr.ErrorCode()]; throttled {
 			return true
 		}
-		if response.ErrorCode() == "IDPCommunicationError" { // STS could not reach the issuer of a web identity token.
+		if apiErr.ErrorCode() == "IDPCommunicationError" { // STS could not reach the issuer of a web identity token.
 			return true
 		}
 	}
-	var res interface{ HTTPStatusCode() int }
-	return errors.As(err, &res) &&
-		(res.HTTPStatusCode() == http.StatusTooManyRequests || res.HTTPStatusCode() >= http.StatusInternalServerError)
+	var resp interface{ HTTPStatusCode() int }
+	return errors.As(err, &resp) &&
+		(resp.HTTPStatusCode() == http.StatusTooManyRequests || resp.HTTPStatusCode() >= http.StatusInternalServerError)
 }
 
 // IsTransientConfigError reports whether an error from [LoadConfig] or a credential provider may clear up without
@@ -38,14 +38,14 @@ func IsTransientConfigError(err error) bool {
 	if isIMDSError(err) {
 		return false
 	}
-	_, network := errors.AsType[*net.OpError](err)
-	var unsent interface{ ConnectionError() bool }
-	return network || errors.As(err, &unsent) || errors.Is(err, context.DeadlineExceeded)
+	_, isNetErr := errors.AsType[*net.OpError](err)
+	var connErr interface{ ConnectionError() bool }
+	return isNetErr || errors.As(err, &connErr) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // isIMDSError reports whether err came from the instance metadata service. It also checks nested operation errors,
 // because the outermost one may belong to the call that needed the credentials.
 func isIMDSError(err error) bool {
-	call, ok := errors.AsType[*smithy.OperationError](err)
-	return ok && (call.ServiceID == imds.ServiceID || isIMDSError(call.Err))
+	opErr, ok := errors.AsType[*smithy.OperationError](err)
+	return ok && (opErr.ServiceID == imds.ServiceID || isIMDSError(opErr.Err))
 }

@@ -106,8 +106,8 @@ func IsUnsupported(err error) bool {
 }
 
 func errorCode(err error) string {
-	if coded, ok := errors.AsType[smithy.APIError](err); ok {
-		return coded.ErrorCode()
+	if apiErr, ok := errors.AsType[smithy.APIError](err); ok {
+		return apiErr.ErrorCode()
 	}
 	return ""
 }
