@@ -46,36 +46,36 @@ type objectMember struct {
 }
 
 // canonicalize returns the body's canonical form. The result may share memory with s.
-func canonicalize(body []byte, r *compiledConfig, s *scratchBuffers) ([]byte, error) {
+func canonicalize(body []byte, c *compiledConfig, s *scratchBuffers) ([]byte, error) {
 	maxLen := len(body) + len(body)/8
-	space := s.alloc(maxLen + min(maxLen, 256)) // enough for the names in most bodies
-	p := &jsonCanonicalizer{body: body, out: space[:0:maxLen], names: space[maxLen:maxLen], members: s.members[:0]}
+	buf := s.alloc(maxLen + min(maxLen, 256)) // enough for the names in most bodies
+	j := &jsonCanonicalizer{body: body, out: buf[:0:maxLen], names: buf[maxLen:maxLen], members: s.members[:0]}
 	if bytes.HasPrefix(body, []byte("\xef\xbb\xbf")) {
-		return nil, p.errorAt(0, reasonBOM)
+		return nil, j.errorAt(0, reasonBOM)
 	}
-	root := jsonPointerCursor{onSelectPath: true, remainingSelect: r.selectPath}
-	if r.volatile != nil {
-		root.volatile = []*jsonPointerNode{r.volatile}
+	root := jsonPointerCursor{onSelectPath: true, remainingSelect: c.selectPath}
+	if c.volatile != nil {
+		root.volatile = []*jsonPointerNode{c.volatile}
 	}
-	p.skipSpace()
-	if err := p.parseAndSelect(root); err != nil {
+	j.skipSpace()
+	if err := j.parseAndSelect(root); err != nil {
 		return nil, err
 	}
-	p.skipSpace()
-	if p.pos < len(body) {
-		return nil, p.errorAt(p.pos, reasonTrailingData)
+	j.skipSpace()
+	if j.pos < len(body) {
+		return nil, j.errorAt(j.pos, reasonTrailingData)
 	}
-	if !p.hasSelection {
-		return nil, p.errorAt(-1, reasonSelectNotFound)
+	if !j.hasSelection {
+		return nil, j.errorAt(-1, reasonSelectNotFound)
 	}
-	return p.selection, nil
+	return j.selection, nil
 }
 
-func (j *jsonCanonicalizer) errorAt(at int, reason string) error {
-	if at >= len(j.body) {
+func (j *jsonCanonicalizer) errorAt(offset int, reason string) error {
+	if offset >= len(j.body) {
 		reason = reasonUnexpectedEnd
 	}
-	return &MalformedBodyError{Offset: at, Reason: reason}
+	return &MalformedBodyError{Offset: offset, Reason: reason}
 }
 
 // peek returns the next byte, or 0 at the end of the body. Callers don't need to distinguish the end from a NUL byte,
@@ -98,15 +98,15 @@ func (j *jsonCanonicalizer) skipSpace() {
 	}
 }
 
-func (j *jsonCanonicalizer) parseAndSelect(here jsonPointerCursor) error {
-	start, values := len(j.out), j.keptValues
-	if err := j.parseValue(here); err != nil {
+func (j *jsonCanonicalizer) parseAndSelect(cursor jsonPointerCursor) error {
+	start, kept := len(j.out), j.keptValues
+	if err := j.parseValue(cursor); err != nil {
 		return err
 	}
-	if !here.onSelectPath || len(here.remainingSelect) > 0 {
+	if !cursor.onSelectPath || len(cursor.remainingSelect) > 0 {
 		return nil
 	}
-	if j.keptValues == values { // Volatile excluded everything in the selection.
+	if j.keptValues == kept { // Volatile excluded everything in the selection.
 		return j.errorAt(-1, reasonAllVolatile)
 	}
 	// Copy the selection, because the enclosing objects will reorder their members.
@@ -118,12 +118,12 @@ func (j *jsonCanonicalizer) parseAndSelect(here jsonPointerCursor) error {
 	return nil
 }
 
-func (j *jsonCanonicalizer) parseValue(here jsonPointerCursor) error {
+func (j *jsonCanonicalizer) parseValue(cursor jsonPointerCursor) error {
 	switch c := j.peek(); {
 	case c == '{':
-		return j.parseContainer(here, '}', j.parseObject)
+		return j.parseContainer(cursor, '}', j.parseObject)
 	case c == '[':
-		return j.parseContainer(here, ']', j.parseArray)
+		return j.parseContainer(cursor, ']', j.parseArray)
 	case c == '"':
 		j.keptValues++
 		return j.parseString()
@@ -143,7 +143,7 @@ func (j *jsonCanonicalizer) parseValue(here jsonPointerCursor) error {
 }
 
 func (j *jsonCanonicalizer) parseContainer(
-	here jsonPointerCursor, end byte, inner func(jsonPointerCursor) error,
+	cursor jsonPointerCursor, end byte, parseItems func(jsonPointerCursor) error,
 ) error {
 	j.depth++
 	if j.depth > maxDepth {
@@ -154,7 +154,7 @@ func (j *jsonCanonicalizer) parseContainer(
 	j.skipSpace()
 	if j.peek() == end {
 		j.keptValues++
-	} else if err := inner(here); err != nil {
+	} else if err := parseItems(cursor); err != nil {
 		return err
 	}
 	j.pos++
@@ -163,16 +163,16 @@ func (j *jsonCanonicalizer) parseContainer(
 	return nil
 }
 
-func (j *jsonCanonicalizer) parseArray(here jsonPointerCursor) error {
-	first := len(j.out)
+func (j *jsonCanonicalizer) parseArray(cursor jsonPointerCursor) error {
+	start := len(j.out)
 	for i := 0; ; i++ {
 		var inner jsonPointerCursor
 		var drop bool
-		if !here.matchesNoPointer() {
+		if !cursor.matchesNoPointer() {
 			var index [20]byte
-			inner, drop = here.descend(strconv.AppendInt(index[:0], int64(i), 10))
+			inner, drop = cursor.descend(strconv.AppendInt(index[:0], int64(i), 10))
 		}
-		if err := j.parseItem(here, inner, drop, j.writeComma(first)); err != nil {
+		if err := j.parseItem(cursor, inner, drop, j.writeComma(start)); err != nil {
 			return err
 		}
 		j.skipSpace()
@@ -188,47 +188,47 @@ func (j *jsonCanonicalizer) parseArray(here jsonPointerCursor) error {
 	}
 }
 
-// writeComma appends a comma unless the container whose contents start at offset first is still empty. It returns the
+// writeComma appends a comma unless the container whose contents begin at offset start is still empty. It returns the
 // offset to rewind to if the next item is dropped.
-func (j *jsonCanonicalizer) writeComma(first int) int {
-	before := len(j.out)
-	if before > first {
+func (j *jsonCanonicalizer) writeComma(start int) int {
+	mark := len(j.out)
+	if mark > start {
 		j.out = append(j.out, ',')
 	}
-	return before
+	return mark
 }
 
 // parseItem parses an object member's value or an array element. Dropped items are validated too, because other JSON
 // parsers would reject the body if one of them were malformed.
-func (j *jsonCanonicalizer) parseItem(here, inner jsonPointerCursor, drop bool, before int) error {
-	values, ignoring := j.keptValues, j.ignoredDepth
-	if drop || len(here.remainingSelect) > 0 && !inner.onSelectPath {
+func (j *jsonCanonicalizer) parseItem(cursor, inner jsonPointerCursor, drop bool, mark int) error {
+	kept, ignoredDepth := j.keptValues, j.ignoredDepth
+	if drop || len(cursor.remainingSelect) > 0 && !inner.onSelectPath {
 		j.ignoredDepth++
 	}
 	if err := j.parseAndSelect(inner); err != nil {
 		return err
 	}
-	j.ignoredDepth = ignoring
+	j.ignoredDepth = ignoredDepth
 	if drop {
-		j.out, j.keptValues = j.out[:before], values
+		j.out, j.keptValues = j.out[:mark], kept
 	}
 	return nil
 }
 
-func (j *jsonCanonicalizer) parseObject(here jsonPointerCursor) error {
-	first, members, names := len(j.out), len(j.members), len(j.names)
+func (j *jsonCanonicalizer) parseObject(cursor jsonPointerCursor) error {
+	start, numMembers, namesLen := len(j.out), len(j.members), len(j.names)
 	for {
-		if err := j.parseMember(here, first); err != nil {
+		if err := j.parseMember(cursor, start); err != nil {
 			return err
 		}
 		j.skipSpace()
 		switch j.peek() {
 		case '}':
-			err := j.sortMembers(first, j.members[members:])
+			err := j.sortMembers(start, j.members[numMembers:])
 			if err == nil && j.ignoredDepth == 0 {
-				err = j.checkCaseCollisions(j.members[members:])
+				err = j.checkCaseCollisions(j.members[numMembers:])
 			}
-			j.members, j.names = j.members[:members], j.names[:names]
+			j.members, j.names = j.members[:numMembers], j.names[:namesLen]
 			return err
 		case ',':
 			j.pos++
@@ -239,7 +239,7 @@ func (j *jsonCanonicalizer) parseObject(here jsonPointerCursor) error {
 	}
 }
 
-func (j *jsonCanonicalizer) parseMember(here jsonPointerCursor, first int) error {
+func (j *jsonCanonicalizer) parseMember(cursor jsonPointerCursor, start int) error {
 	m := objectMember{bodyOffset: j.pos, nameStart: len(j.names)}
 	if j.peek() != '"' {
 		return j.errorAt(j.pos, reasonExpectedName)
@@ -255,22 +255,22 @@ func (j *jsonCanonicalizer) parseMember(here jsonPointerCursor, first int) error
 	j.pos++
 	j.skipSpace()
 	name := j.names[m.nameStart:m.nameEnd]
-	inner, drop := here.descend(name)
-	before := j.writeComma(first)
-	from := len(j.out)
+	inner, drop := cursor.descend(name)
+	mark := j.writeComma(start)
+	outStart := len(j.out)
 	j.out = append(appendQuoted(j.out, name), ':')
-	if err := j.parseItem(here, inner, drop, before); err != nil {
+	if err := j.parseItem(cursor, inner, drop, mark); err != nil {
 		return err
 	}
 	m.outEnd = len(j.out)
 	m.dropped = drop
-	m.outStart = min(from, m.outEnd)
+	m.outStart = min(outStart, m.outEnd)
 	j.members = append(j.members, m)
 	return nil
 }
 
-// sortMembers sorts the members in out[first:]. It rejects duplicate names, even among dropped members.
-func (j *jsonCanonicalizer) sortMembers(first int, members []objectMember) error {
+// sortMembers sorts the members in out[start:]. It rejects duplicate names, even among dropped members.
+func (j *jsonCanonicalizer) sortMembers(start int, members []objectMember) error {
 	name := func(m objectMember) []byte { return j.names[m.nameStart:m.nameEnd] }
 	byName := func(a, b objectMember) int {
 		if c := bytes.Compare(name(a), name(b)); c != 0 {
@@ -290,16 +290,16 @@ func (j *jsonCanonicalizer) sortMembers(first int, members []objectMember) error
 	if sorted {
 		return nil
 	}
-	j.sortBuf = append(j.sortBuf[:0], j.out[first:]...)
-	j.out = j.out[:first]
+	j.sortBuf = append(j.sortBuf[:0], j.out[start:]...)
+	j.out = j.out[:start]
 	for _, m := range members {
 		if m.outStart == m.outEnd {
 			continue
 		}
-		if len(j.out) > first {
+		if len(j.out) > start {
 			j.out = append(j.out, ',')
 		}
-		j.out = append(j.out, j.sortBuf[m.outStart-first:m.outEnd-first]...)
+		j.out = append(j.out, j.sortBuf[m.outStart-start:m.outEnd-start]...)
 	}
 	return nil
 }

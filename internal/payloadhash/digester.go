@@ -58,25 +58,25 @@ func New(cfg fingerprint.Config) (*Digester, error) {
 	return d, nil
 }
 
-func (d *Digester) addConfig(cfg fingerprint.Config, where string, problems *[]error) *compiledConfig {
-	r, err := compileConfig(cfg, where)
+func (d *Digester) addConfig(cfg fingerprint.Config, prefix string, problems *[]error) *compiledConfig {
+	c, err := compileConfig(cfg, prefix)
 	if err != nil {
 		*problems = append(*problems, err)
-	} else if d.byScheme[r.scheme] == nil { // the first config wins, so the current one takes precedence
-		d.byScheme[r.scheme] = r
-		if r.fallback != nil {
-			d.byScheme[r.fallback.scheme] = r.fallback
+	} else if d.byScheme[c.scheme] == nil { // the first config wins, so the current one takes precedence
+		d.byScheme[c.scheme] = c
+		if c.fallback != nil {
+			d.byScheme[c.fallback.scheme] = c.fallback
 		}
 	}
 	// Also register the config without Volatile, because most applications already have records by the time they
 	// discover that they need it.
 	if err == nil && len(cfg.Volatile) > 0 {
-		d.addConfig(fingerprint.Config{Select: cfg.Select, Secret: cfg.Secret, Version: cfg.Version}, where, problems)
+		d.addConfig(fingerprint.Config{Select: cfg.Select, Secret: cfg.Secret, Version: cfg.Version}, prefix, problems)
 	}
 	for i, previous := range cfg.Previous {
-		d.addConfig(previous, fmt.Sprintf("%sPrevious[%d].", where, i), problems)
+		d.addConfig(previous, fmt.Sprintf("%sPrevious[%d].", prefix, i), problems)
 	}
-	return r
+	return c
 }
 
 // Scheme returns the scheme of the digests that [Digester.Digest] produces. A scheme never contains a colon.
@@ -102,11 +102,11 @@ func (d *Digester) DigestAnyBody(r Request) (string, error) {
 // DigestWithScheme returns the request's digest using the current or previous settings identified by scheme. Use it to
 // compare a request with a stored digest. Any error wraps [ErrUnknownScheme] or is a [*MalformedBodyError].
 func (d *Digester) DigestWithScheme(scheme string, r Request) (string, error) {
-	known, ok := d.byScheme[scheme]
+	c, ok := d.byScheme[scheme]
 	if !ok {
 		return "", fmt.Errorf("%w %.64q: add that scheme's settings to Config.Previous", ErrUnknownScheme, scheme)
 	}
-	return known.digest(r)
+	return c.digest(r)
 }
 
 func (c *compiledConfig) digest(req Request) (string, error) {
@@ -154,12 +154,12 @@ const (
 )
 
 // compileConfig validates and compiles c, ignoring c.Previous, and reports all problems at once. Field names in errors
-// are prefixed with the where argument, as in config.Previous[0].Select.
-func compileConfig(c fingerprint.Config, where string) (*compiledConfig, error) {
+// begin with prefix, as in config.Previous[0].Select.
+func compileConfig(c fingerprint.Config, prefix string) (*compiledConfig, error) {
 	var problems []error
 	report := func(field string, err error) {
 		if err != nil {
-			problems = append(problems, fmt.Errorf("%s%s: %w", where, field, err))
+			problems = append(problems, fmt.Errorf("%s%s: %w", prefix, field, err))
 		}
 	}
 	report("Secret", checkSecret(c.Secret))
@@ -271,8 +271,8 @@ func newHashFunc(secret []byte) func() hash.Hash {
 	if secret == nil {
 		return sha256.New
 	}
-	own := slices.Clone(secret)
-	return func() hash.Hash { return hmac.New(sha256.New, own) }
+	key := slices.Clone(secret)
+	return func() hash.Hash { return hmac.New(sha256.New, key) }
 }
 
 // appendLengthPrefixed appends field preceded by its length, so that ("ab", "c") and ("a", "bc") encode differently.

@@ -46,11 +46,11 @@ func (p jsonPointerCursor) descend(token []byte) (jsonPointerCursor, bool) {
 	var inner jsonPointerCursor
 	for _, n := range p.volatile {
 		named := n.children[string(token)]
-		every := n.children[wildcard]
-		if named == every {
-			every = nil // the member is literally named "*"
+		wild := n.children[wildcard]
+		if named == wild {
+			wild = nil // the member is literally named "*"
 		}
-		for _, next := range [...]*jsonPointerNode{named, every} {
+		for _, next := range [...]*jsonPointerNode{named, wild} {
 			switch {
 			case next == nil:
 			case next.drop:

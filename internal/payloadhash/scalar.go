@@ -24,11 +24,11 @@ func (j *jsonCanonicalizer) parseString() error {
 func (j *jsonCanonicalizer) decodeString() error {
 	j.pos++ // the opening quote
 	for {
-		run := j.pos
+		start := j.pos
 		for j.pos < len(j.body) && isUnescapedASCII(j.body[j.pos]) {
 			j.pos++
 		}
-		j.names = append(j.names, j.body[run:j.pos]...)
+		j.names = append(j.names, j.body[start:j.pos]...)
 		if j.pos == len(j.body) {
 			return j.errorAt(j.pos, reasonUnexpectedEnd)
 		}
@@ -128,13 +128,13 @@ func parseHex4(s []byte) (rune, bool) {
 func appendQuoted(dst, text []byte) []byte {
 	const hex = "0123456789abcdef"
 	dst = append(dst, '"')
-	run := 0
+	start := 0
 	for i, c := range text {
 		if c >= ' ' && c != '"' && c != '\\' {
 			continue
 		}
-		dst = append(dst, text[run:i]...)
-		run = i + 1
+		dst = append(dst, text[start:i]...)
+		start = i + 1
 		switch c {
 		case '"', '\\':
 			dst = append(dst, '\\', c)
@@ -153,7 +153,7 @@ func appendQuoted(dst, text []byte) []byte {
 			dst = append(dst, hex[c>>4], hex[c&15])
 		}
 	}
-	return append(append(dst, text[run:]...), '"')
+	return append(append(dst, text[start:]...), '"')
 }
 
 const (
@@ -200,17 +200,17 @@ func (j *jsonCanonicalizer) writeDecimal(start int, negative bool, whole, fracti
 	if negative {
 		j.out = append(j.out, '-')
 	}
-	digits := len(j.out)
+	digitsStart := len(j.out)
 	j.out = append(append(j.out, whole...), fraction...)
-	full := len(j.out)
-	for len(j.out) > digits && j.out[len(j.out)-1] == '0' {
+	untrimmedLen := len(j.out)
+	for len(j.out) > digitsStart && j.out[len(j.out)-1] == '0' {
 		j.out = j.out[:len(j.out)-1]
 	}
-	if len(j.out) == digits { // zero is always written as 0, regardless of sign and exponent
+	if len(j.out) == digitsStart { // zero is always written as 0, regardless of sign and exponent
 		j.out = append(j.out[:mark], '0')
 		return nil
 	}
-	exponent += int64(full - len(j.out))
+	exponent += int64(untrimmedLen - len(j.out))
 	if exponent > maxExponent || exponent < -maxExponent {
 		return j.errorAt(start, reasonExponent)
 	}
