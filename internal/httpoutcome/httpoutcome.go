@@ -39,30 +39,30 @@ type Classification struct {
 
 // Classify determines a request's outcome from its response. If the body is long, a prefix of it is sufficient.
 func Classify(status int, header http.Header, body []byte) Classification {
-	m := classifyStatus(status)
-	if m.Outcome != Completed {
+	c := classifyStatus(status)
+	if c.Outcome != Completed {
 		code, advice := parseRetryHints(header, body)
 		switch {
-		case m.Outcome != Declined:
+		case c.Outcome != Declined:
 		case header.Get("Retry-After") != "", status == http.StatusConflict && isKeyInUseCode(code):
 			// This 4xx is not final. An earlier request with the same key may still be running, and may succeed.
-			m = Classification{Outcome: Unknown, Retryable: true}
+			c = Classification{Outcome: Unknown, Retryable: true}
 		case code == "older_than_window": // An earlier request may have succeeded, but its record may have expired.
-			m.Outcome = Unknown
+			c.Outcome = Unknown
 		}
-		if again, err := strconv.ParseBool(advice); err == nil {
+		if retry, err := strconv.ParseBool(advice); err == nil {
 			// If the server asks for a retry despite a status that is normally final, don't trust the status.
-			if again && !m.Retryable {
-				m.Outcome = Unknown
+			if retry && !c.Retryable {
+				c.Outcome = Unknown
 			}
-			m.Retryable = again
+			c.Retryable = retry
 		}
 	}
 	if header.Get(HeaderReplayed) == "true" {
-		m.Retryable = false
-		m.Replayed = true
+		c.Retryable = false
+		c.Replayed = true
 	}
-	return m
+	return c
 }
 
 // statusClientGone is the status that nginx and Connect use for a canceled request. The request may have taken effect

@@ -62,11 +62,11 @@ func (n *Namespace) writtenKeys() []store.Key {
 }
 
 func (n *Namespace) compareAndSwap(
-	ctx context.Context, to engine.CompareAndSwapper, key store.Key, expect store.Precondition, next store.Record,
+	ctx context.Context, swapper engine.CompareAndSwapper, key store.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
 	n.trackWrittenKey(key) // Track the key first, because a write can be applied even if it returns an error.
 	next.Key = n.prefixKey(next.Key)
-	current, err := to.CompareAndSwap(ctx, n.prefixKey(key), expect, next)
+	current, err := swapper.CompareAndSwap(ctx, n.prefixKey(key), expect, next)
 	return recordWithKey(current, key), err
 }
 
@@ -108,21 +108,21 @@ func (s *NamespacedStore) CompareAndSwap(
 }
 
 // list loads each record by key, so unlike an index query it never returns stale results.
-func (s *NamespacedStore) list(ctx context.Context, q store.Query) (found store.Page, _ error) {
+func (s *NamespacedStore) list(ctx context.Context, q store.Query) (page store.Page, _ error) {
 	if q.Segment != 0 {
-		return found, nil
+		return page, nil
 	}
 	for _, key := range s.namespace.writtenKeys() {
 		rec, err := s.Load(ctx, key)
 		if err != nil {
 			return store.Page{}, err
 		}
-		found.Scanned++
+		page.Scanned++
 		if rec.State != store.StateAbsent && q.Matches(rec) {
-			found.Records = append(found.Records, rec)
+			page.Records = append(page.Records, rec)
 		}
 	}
-	return found, nil
+	return page, nil
 }
 
 // TransactionStore returns the unwrapped store. A handler needs it to begin a transaction that commits its own writes
