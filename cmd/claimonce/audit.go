@@ -66,14 +66,14 @@ func (a *app) enableAuditedWrites(ctx context.Context) (err error) {
 func (a *app) openAuditFile() (audit.Sink, error) {
 	path := a.auditFile
 	if path == "" {
-		state := a.getenv("XDG_STATE_HOME")
-		if home := a.getenv("HOME"); state == "" && home != "" {
-			state = filepath.Join(home, ".local", "state")
+		stateDir := a.getenv("XDG_STATE_HOME")
+		if home := a.getenv("HOME"); stateDir == "" && home != "" {
+			stateDir = filepath.Join(home, ".local", "state")
 		}
-		if state == "" {
+		if stateDir == "" {
 			return nil, errors.New("set --audit-table or --audit-file")
 		}
-		path = filepath.Join(state, "claimonce", "audit.jsonl")
+		path = filepath.Join(stateDir, "claimonce", "audit.jsonl")
 		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 			return nil, err
 		}
@@ -171,32 +171,32 @@ func isAuditEntryInScope(s triage.Scope, e audit.Entry) bool {
 // formatAuditEntry formats e as one line. The "worker:" label comes before all free-form fields, because a worker can
 // write anything into them and could otherwise make its entry look like an operator's.
 func formatAuditEntry(e audit.Entry) string {
-	words := []string{e.Time.UTC().Format(time.DateTime)}
+	fields := []string{e.Time.UTC().Format(time.DateTime)}
 	switch {
 	case e.Operator == "":
-		words = append(words, "worker:")
+		fields = append(fields, "worker:")
 	case e.IsUnverified():
-		words = append(words, "unverified:")
+		fields = append(fields, "unverified:")
 	}
-	words = append(words, e.Tenant, e.Operation, e.KeyHash, e.Event)
+	fields = append(fields, e.Tenant, e.Operation, e.KeyHash, e.Event)
 	if e.Event == audit.EventDropped {
-		words = append(words, fmt.Sprintf("%d entries are missing here", e.Dropped))
+		fields = append(fields, fmt.Sprintf("%d entries are missing here", e.Dropped))
 	}
 	if e.From != e.To {
-		words = append(words, e.From+" → "+e.To)
+		fields = append(fields, e.From+" → "+e.To)
 	}
 	if e.Operator != "" && e.Outcome == triage.OutcomeIntended {
-		words = append(words, triage.OutcomeIntended)
+		fields = append(fields, triage.OutcomeIntended)
 	}
 	if e.Operator != "" && e.Resolution != "" {
-		words = append(words, "step "+e.Step+": "+e.Resolution, e.ProviderID)
+		fields = append(fields, "step "+e.Step+": "+e.Resolution, e.ProviderID)
 	}
-	words = append(words, e.Incidents...)
+	fields = append(fields, e.Incidents...)
 	if e.Operator != "" {
-		words = append(words, e.Caller, "by "+e.Operator+":", e.Reason)
+		fields = append(fields, e.Caller, "by "+e.Operator+":", e.Reason)
 	}
 	if e.Error != "" {
-		words = append(words, "ERROR "+e.Error)
+		fields = append(fields, "ERROR "+e.Error)
 	}
-	return sanitizeForTerminal(strings.Join(slices.DeleteFunc(words, func(w string) bool { return w == "" }), "  "))
+	return sanitizeForTerminal(strings.Join(slices.DeleteFunc(fields, func(f string) bool { return f == "" }), "  "))
 }

@@ -46,40 +46,40 @@ func (c *compareCmd) newDiscrepancyJSON(d compare.Discrepancy) discrepancyJSON {
 // printComparison prints the report. With --json, standard output contains only the discrepancies and unknown steps,
 // and the summary goes to standard error. If the comparison was inconclusive, complete is false, which suppresses the
 // "No discrepancies" message.
-func (c *compareCmd) printComparison(found compare.Comparison, complete bool) error {
+func (c *compareCmd) printComparison(result compare.Comparison, complete bool) error {
 	if c.asJSON {
-		c.printWhatWasCompared(c.stderr, found)
-		all := slices.Clone(found.Discrepancies)
-		for _, d := range found.Unresolved {
+		c.printWhatWasCompared(c.stderr, result)
+		entries := slices.Clone(result.Discrepancies)
+		for _, d := range result.Unresolved {
 			d.Kind = kindUnknown
-			all = append(all, d)
+			entries = append(entries, d)
 		}
-		return printJSONLines(c.app, all, c.newDiscrepancyJSON)
+		return printJSONLines(c.app, entries, c.newDiscrepancyJSON)
 	}
-	c.printDiscrepancies(c.stdout, found.Discrepancies)
-	c.printWhatWasCompared(c.stdout, found)
-	if len(found.Discrepancies) > 0 {
-		c.printLegend(c.stdout, found)
+	c.printDiscrepancies(c.stdout, result.Discrepancies)
+	c.printWhatWasCompared(c.stdout, result)
+	if len(result.Discrepancies) > 0 {
+		c.printLegend(c.stdout, result)
 	} else if complete {
-		fmt.Fprintln(c.stdout, noDiscrepanciesText(found))
+		fmt.Fprintln(c.stdout, noDiscrepanciesText(result))
 	}
 	return nil
 }
 
-func noDiscrepanciesText(found compare.Comparison) string {
-	if found.Unchecked > 0 {
-		return fmt.Sprintf("No discrepancies, but %s could not be checked.", pluralize(found.Unchecked, "step"))
+func noDiscrepanciesText(result compare.Comparison) string {
+	if result.Unchecked > 0 {
+		return fmt.Sprintf("No discrepancies, but %s could not be checked.", pluralize(result.Unchecked, "step"))
 	}
 	return "No discrepancies."
 }
 
-func (c *compareCmd) printDiscrepancies(w io.Writer, all []compare.Discrepancy) {
-	if len(all) == 0 {
+func (c *compareCmd) printDiscrepancies(w io.Writer, discrepancies []compare.Discrepancy) {
+	if len(discrepancies) == 0 {
 		return
 	}
 	printColumns(w, func(line func(...string)) {
 		line("DISCREPANCY", "TENANT", "OPERATION", "KEY", "STEP", "BOOKED AS")
-		for _, d := range all {
+		for _, d := range discrepancies {
 			v := c.newDiscrepancyJSON(d)
 			tenant, operation, key := keyTableCells(d.Key)
 			line(string(d.Kind), tenant, operation, key, cmp.Or(d.Step, "-"), c.formatBookings(v))
@@ -112,43 +112,43 @@ func (c *compareCmd) lineLocation(line compare.StatementLine) string {
 
 // printWhatWasCompared summarizes what was and was not compared, so that the operator does not read too much into
 // "No discrepancies".
-func (c *compareCmd) printWhatWasCompared(w io.Writer, found compare.Comparison) {
+func (c *compareCmd) printWhatWasCompared(w io.Writer, result compare.Comparison) {
 	lines := pluralize(len(c.statement.Lines), "line")
 	fmt.Fprintf(w, "Read %s and %s of %s. Booked once, as recorded: %s.\n",
-		lines, pluralize(found.InScope, "record"), c.statement.Operation, pluralize(found.Matched, "step"))
-	if found.RepeatedLines > 0 {
+		lines, pluralize(result.InScope, "record"), c.statement.Operation, pluralize(result.Matched, "step"))
+	if result.RepeatedLines > 0 {
 		fmt.Fprintf(w, "Not counted again: %s with the same id as an earlier line.\n"+
 			"If your exports don't overlap, check that --id is unique to each booking.\n",
-			pluralize(found.RepeatedLines, "line"))
+			pluralize(result.RepeatedLines, "line"))
 	}
-	for _, d := range found.Unresolved {
+	for _, d := range result.Unresolved {
 		fmt.Fprintf(w, "Booked, but still running or unknown, so do not retry it: %s, step %s, as %s.\n",
 			describeKey(d.Key), d.Step, c.formatBookings(c.newDiscrepancyJSON(d)))
 	}
-	var elsewhere []string
-	for scope, n := range found.OutOfScope {
-		whose := "the operation " + scope.Operation
+	var outOfScope []string
+	for scope, n := range result.OutOfScope {
+		scopeText := "the operation " + scope.Operation
 		if scope.Operation == c.statement.Operation {
-			whose = "the tenant " + strconv.Quote(scope.Tenant)
+			scopeText = "the tenant " + strconv.Quote(scope.Tenant)
 		}
-		elsewhere = append(elsewhere, fmt.Sprintf("Not compared: %s of %s.", pluralize(n, "line"), whose))
+		outOfScope = append(outOfScope, fmt.Sprintf("Not compared: %s of %s.", pluralize(n, "line"), scopeText))
 	}
-	for _, line := range slices.Sorted(slices.Values(elsewhere)) {
+	for _, line := range slices.Sorted(slices.Values(outOfScope)) {
 		fmt.Fprintln(w, line)
 	}
-	c.printUnrelatedLines(w, found.UnrelatedLines)
-	if found.Unchecked > 0 {
+	c.printUnrelatedLines(w, result.UnrelatedLines)
+	if result.Unchecked > 0 {
 		fmt.Fprintf(w, "Not checked: %s with no matching line, possibly too recent for this statement.\n",
-			pluralize(found.Unchecked, "step"))
+			pluralize(result.Unchecked, "step"))
 	}
-	if found.From.IsZero() {
+	if result.From.IsZero() {
 		fmt.Fprintln(w,
 			"Did not look for missing effects. To do so, set --from and --to more than --max-latency apart.")
 		return
 	}
 	fmt.Fprintf(w, "Looked for missing effects of %s from %s to %s.\n",
-		cmp.Or(strings.Join(found.Steps, ", "), "any step"),
-		found.From.UTC().Format(time.RFC3339), found.To.UTC().Format(time.RFC3339))
+		cmp.Or(strings.Join(result.Steps, ", "), "any step"),
+		result.From.UTC().Format(time.RFC3339), result.To.UTC().Format(time.RFC3339))
 }
 
 func (c *compareCmd) printUnrelatedLines(w io.Writer, unrelated []compare.StatementLine) {
@@ -165,20 +165,20 @@ func (c *compareCmd) printUnrelatedLines(w io.Writer, unrelated []compare.Statem
 		return
 	}
 	const maxShown = 20
-	var places []string
+	var locations []string
 	for _, line := range unrelated[:min(len(unrelated), maxShown)] {
-		places = append(places, c.lineLocation(line))
+		locations = append(locations, c.lineLocation(line))
 	}
 	if len(unrelated) > maxShown {
-		places = append(places, "…")
+		locations = append(locations, "…")
 	}
 	fmt.Fprintf(w, "Not compared: %s without a downstream key, such as a fee or a manual payment: line %s.\n",
-		pluralize(len(unrelated), "line"), strings.Join(places, ", "))
+		pluralize(len(unrelated), "line"), strings.Join(locations, ", "))
 }
 
 // printLegend explains each kind of discrepancy that was found. It never recommends rerunning an operation, because a
 // line that is missing from a statement does not prove that nothing was paid.
-func (c *compareCmd) printLegend(w io.Writer, found compare.Comparison) {
+func (c *compareCmd) printLegend(w io.Writer, result compare.Comparison) {
 	meanings := map[compare.DiscrepancyKind]string{
 		compare.Duplicate: "The step took effect more than once. If the provider confirms this, " +
 			"keep one booking and reverse the others. Keep the one with the record's id, " +
@@ -195,24 +195,24 @@ func (c *compareCmd) printLegend(w io.Writer, found compare.Comparison) {
 			"or the line is a duplicate payment or comes from another system.",
 		compare.Unreadable: "The record is corrupt or from a newer version, and was not compared.",
 	}
-	if found.Matched == 0 {
+	if result.Matched == 0 {
 		meanings[compare.Duplicate] += " However, no steps matched at all, so check --id first."
 		meanings[compare.NoRecord] += " However, no steps matched at all, so check --reference and --table first."
 	}
 	// Imported records list no steps. --step can supply the step names, but not the iterations of a step that runs in a
 	// loop, so the statement lines for those iterations appear to have no record.
-	if found.Imported > 0 {
+	if result.Imported > 0 {
 		meanings[compare.NoRecord] += " To match imported records, name their steps with --step. " +
 			"Steps that they ran in a loop cannot be matched."
 	}
 	fmt.Fprintln(w)
-	for _, d := range found.Discrepancies {
-		if meaning, first := meanings[d.Kind]; first {
+	for _, d := range result.Discrepancies {
+		if meaning, ok := meanings[d.Kind]; ok {
 			fmt.Fprintf(w, "%s: %s\n", d.Kind, meaning)
 			delete(meanings, d.Kind)
 		}
 	}
-	if first := found.Discrepancies[0]; first.Kind != compare.NoRecord {
+	if first := result.Discrepancies[0]; first.Kind != compare.NoRecord {
 		fmt.Fprintf(w, "\nTo see the record's ids, run: %s --result\n"+
 			"To see the operation's history, search the console for its key.\n", c.inspectCommand(first.Key))
 	}

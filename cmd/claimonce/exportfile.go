@@ -108,44 +108,44 @@ func createPartialFile(path string) (*partialExportFile, error) {
 	return &partialExportFile{finalPath: path, file: file}, nil
 }
 
-// resumePartialFile loads the saved checkpoint into *at and reopens the partial file, discarding anything written after
+// resumePartialFile loads the saved checkpoint into *cp and reopens the partial file, discarding anything written after
 // that checkpoint.
-func resumePartialFile(path string, at *exportCheckpoint) (*partialExportFile, error) {
-	cannot := func(cause error) error {
+func resumePartialFile(path string, cp *exportCheckpoint) (*partialExportFile, error) {
+	resumeError := func(cause error) error {
 		return usageErrorf("cannot resume: %w. To start again, delete %s and leave out --resume",
 			cause, path+partialSuffix)
 	}
-	options, table := at.Options, at.Table
+	options, table := cp.Options, cp.Table
 	saved, err := os.ReadFile(path + checkpointSuffix) //nolint:gosec // The path comes from the operator.
 	if err != nil {
-		return nil, cannot(err)
+		return nil, resumeError(err)
 	}
-	if err := json.Unmarshal(saved, at); err != nil {
-		return nil, cannot(err)
+	if err := json.Unmarshal(saved, cp); err != nil {
+		return nil, resumeError(err)
 	}
-	if !at.equalsSavedJSON(saved) {
-		return nil, cannot(errors.New("the checkpoint was written by another version of claimonce"))
+	if !cp.equalsSavedJSON(saved) {
+		return nil, resumeError(errors.New("the checkpoint was written by another version of claimonce"))
 	}
-	if at.Options != options {
-		return nil, cannot(errors.New("the interrupted run used different flags"))
+	if cp.Options != options {
+		return nil, resumeError(errors.New("the interrupted run used different flags"))
 	}
-	if at.Table != table {
-		return nil, cannot(fmt.Errorf("the interrupted run read %s, but this one reads %s; "+
+	if cp.Table != table {
+		return nil, resumeError(fmt.Errorf("the interrupted run read %s, but this one reads %s; "+
 			"use the same connection settings as before",
-			at.Table, table))
+			cp.Table, table))
 	}
 	info, err := os.Stat(path + partialSuffix)
 	if err != nil {
-		return nil, cannot(err)
+		return nil, resumeError(err)
 	}
-	if info.Size() < at.FileSize {
-		return nil, cannot(errors.New("the partial file is missing lines"))
+	if info.Size() < cp.FileSize {
+		return nil, resumeError(errors.New("the partial file is missing lines"))
 	}
 	p := &partialExportFile{finalPath: path}
-	if err := p.saveCheckpoint(*at); err != nil { // If the earlier export is still running, this makes it abort.
+	if err := p.saveCheckpoint(*cp); err != nil { // If the earlier export is still running, this makes it abort.
 		return nil, err
 	}
-	if err := os.Truncate(path+partialSuffix, at.FileSize); err != nil {
+	if err := os.Truncate(path+partialSuffix, cp.FileSize); err != nil {
 		return nil, err
 	}
 	p.file, err = os.OpenFile(path+partialSuffix, os.O_WRONLY|os.O_APPEND, 0o600) //nolint:gosec // Trusted path.
@@ -157,8 +157,8 @@ func resumePartialFile(path string, at *exportCheckpoint) (*partialExportFile, e
 
 // appendAndCheckpoint appends lines to the file and syncs it before saving the checkpoint, so that a checkpoint never
 // covers lines that were lost in a crash.
-func (p *partialExportFile) appendAndCheckpoint(lines []byte, at *exportCheckpoint) error {
-	if err := p.checkSoleWriter(at.FileSize); err != nil {
+func (p *partialExportFile) appendAndCheckpoint(lines []byte, cp *exportCheckpoint) error {
+	if err := p.checkSoleWriter(cp.FileSize); err != nil {
 		return err
 	}
 	if _, err := p.file.Write(lines); err != nil {
@@ -167,11 +167,11 @@ func (p *partialExportFile) appendAndCheckpoint(lines []byte, at *exportCheckpoi
 	if err := p.file.Sync(); err != nil {
 		return err
 	}
-	at.FileSize += int64(len(lines))
-	if err := p.checkSoleWriter(at.FileSize); err != nil { // Another run may have taken over during a slow write.
+	cp.FileSize += int64(len(lines))
+	if err := p.checkSoleWriter(cp.FileSize); err != nil { // Another run may have taken over during a slow write.
 		return err
 	}
-	return p.saveCheckpoint(*at)
+	return p.saveCheckpoint(*cp)
 }
 
 // appendTotal ends the file with an [exportTotal]. No checkpoint covers that line, so a resumed export discards it and
@@ -207,12 +207,12 @@ func (p *partialExportFile) checkSoleWriter(size int64) error {
 // checkNotReplaced returns an error if the partial file's path no longer refers to the open file, for example because
 // someone deleted it and started over.
 func (p *partialExportFile) checkNotReplaced() error {
-	open, openErr := p.file.Stat()
-	named, namedErr := os.Stat(p.file.Name())
-	if err := errors.Join(openErr, namedErr); err != nil {
+	openInfo, openErr := p.file.Stat()
+	pathInfo, pathErr := os.Stat(p.file.Name())
+	if err := errors.Join(openErr, pathErr); err != nil {
 		return err
 	}
-	if !os.SameFile(open, named) {
+	if !os.SameFile(openInfo, pathInfo) {
 		return fmt.Errorf("another export has replaced %s; wait for that export to finish", p.file.Name())
 	}
 	return nil
@@ -220,29 +220,29 @@ func (p *partialExportFile) checkNotReplaced() error {
 
 // saveCheckpoint replaces the checkpoint file atomically, so that killing the process leaves either the old or the new
 // checkpoint intact.
-func (p *partialExportFile) saveCheckpoint(at exportCheckpoint) error {
-	at.Nonce = rand.Text()
-	checkpoint, err := json.Marshal(at)
+func (p *partialExportFile) saveCheckpoint(cp exportCheckpoint) error {
+	cp.Nonce = rand.Text()
+	data, err := json.Marshal(cp)
 	if err != nil {
 		return err
 	}
 	name := p.finalPath + checkpointSuffix
-	if err := os.WriteFile(name+partialSuffix, checkpoint, 0o600); err != nil {
+	if err := os.WriteFile(name+partialSuffix, data, 0o600); err != nil {
 		return err
 	}
 	if err := os.Rename(name+partialSuffix, name); err != nil {
 		return err
 	}
-	p.lastCheckpoint = checkpoint
+	p.lastCheckpoint = data
 	return nil
 }
 
 // closeWithResumeHint closes the file after a failure and returns cause, adding a hint about --resume if the export can
 // be resumed.
 func (p *partialExportFile) closeWithResumeHint(cause error) error {
-	lost := p.checkNotReplaced() != nil
+	replaced := p.checkNotReplaced() != nil
 	_ = p.file.Close() // Everything that the checkpoint covers is already synced.
-	if lost {
+	if replaced {
 		return cause
 	}
 	if p.lastCheckpoint == nil {
@@ -269,11 +269,11 @@ func syncDir(path string) error {
 	if runtime.GOOS == "windows" { // Windows cannot sync a directory.
 		return nil
 	}
-	folder, err := os.Open(path) //nolint:gosec // The path comes from the operator.
+	dir, err := os.Open(path) //nolint:gosec // The path comes from the operator.
 	if err != nil {
 		return err
 	}
-	return errors.Join(folder.Sync(), folder.Close())
+	return errors.Join(dir.Sync(), dir.Close())
 }
 
 // Buffered pages are flushed when either of these limits is reached.
@@ -303,8 +303,8 @@ func (w *asyncExportWriter) add(lines []byte) {
 }
 
 // endPage records a checkpoint that covers all lines added so far, and flushes the buffer if a limit is reached.
-func (w *asyncExportWriter) endPage(at exportCheckpoint) error {
-	w.checkpoint = at.clone()
+func (w *asyncExportWriter) endPage(cp exportCheckpoint) error {
+	w.checkpoint = cp.clone()
 	if time.Since(w.flushedAt) < batchInterval && w.bufferedBytes < maxBatchBytes {
 		return nil
 	}
@@ -318,9 +318,9 @@ func (w *asyncExportWriter) flush() error {
 	if w.err != nil || w.checkpoint == nil {
 		return w.err
 	}
-	pages, at := w.pages, w.checkpoint
-	at.FileSize = w.fileSize
-	w.pendingWrite.Go(func() { w.err = w.file.appendAndCheckpoint(bytes.Join(pages, nil), at) })
+	pages, cp := w.pages, w.checkpoint
+	cp.FileSize = w.fileSize
+	w.pendingWrite.Go(func() { w.err = w.file.appendAndCheckpoint(bytes.Join(pages, nil), cp) })
 	w.fileSize += int64(w.bufferedBytes)
 	w.pages, w.bufferedBytes = nil, 0
 	w.checkpoint = nil

@@ -78,21 +78,21 @@ func (e *exportCmd) buildLine(ctx context.Context, rec store.Record) exportLine 
 
 // addResultBody adds the headers and body of rec's result to the exported result. A body that cannot be decoded is
 // exported in its stored form, so that --remove loses nothing.
-func (e *exportCmd) addResultBody(ctx context.Context, to *exportedResult, rec store.Record) {
+func (e *exportCmd) addResultBody(ctx context.Context, dst *exportedResult, rec store.Record) {
 	stored := rec.Result
-	to.Headers = stored.Headers
+	dst.Headers = stored.Headers
 	res, err := e.client.LoadResult(ctx, rec)
 	switch {
 	case stored.Blob != "":
-		to.OmittedReason = "in_blob_store"
+		dst.OmittedReason = "in_blob_store"
 	case err != nil || res.Unavailable:
-		to.OmittedReason = "sealed_or_corrupt"
+		dst.OmittedReason = "sealed_or_corrupt"
 	default:
-		to.OmittedReason = res.Omitted
-		to.setBody(res.Body)
+		dst.OmittedReason = res.Omitted
+		dst.setBody(res.Body)
 	}
-	if to.OmittedReason != "" && (len(stored.Body) > 0 || stored.Blob != "") {
-		to.Stored = &undecodedResultBody{stored.Body, stored.Encoding, stored.Size, stored.Blob, stored.BlobDigest}
+	if dst.OmittedReason != "" && (len(stored.Body) > 0 || stored.Blob != "") {
+		dst.Stored = &undecodedResultBody{stored.Body, stored.Encoding, stored.Size, stored.Blob, stored.BlobDigest}
 	}
 }
 
@@ -122,7 +122,7 @@ var (
 // the middle of an emoji.
 func readableByJQ(body []byte) bool {
 	for _, escape := range jsonEscapePattern.FindAllSubmatch(body, -1) {
-		if half := escape[1]; half != nil {
+		if surrogate := escape[1]; surrogate != nil {
 			return false
 		}
 	}
@@ -206,9 +206,9 @@ func (e *exportCmd) buildCSVRow(line exportLine, step stepJSON) *csvRow {
 		addDeclinedStepColumns(row, line.Steps)
 	}
 	if e.withResult {
-		text, missing := resultCell(line.Result)
+		text, omittedReason := resultCell(line.Result)
 		row.add("result", text)
-		row.add("result_omitted", missing)
+		row.add("result_omitted", omittedReason)
 	}
 	row.add("reason", line.Reason)
 	row.add("ended_by", line.EndedBy)
@@ -254,7 +254,7 @@ func addDeclinedStepColumns(row *csvRow, steps []stepJSON) {
 	row.add("declined_steps", strings.Join(names, " "))
 }
 
-func resultCell(res *exportedResult) (text, missing string) {
+func resultCell(res *exportedResult) (text, omittedReason string) {
 	if res == nil {
 		return "", ""
 	}

@@ -53,32 +53,32 @@ func (s *purgeScanFlags) addFlags(cmd *cobra.Command, rate float64) {
 }
 
 // A processPageFunc processes the page of the table that starts at the given cursor. next is "" after the last page.
-type processPageFunc func(at string) (next string, read int, err error)
+type processPageFunc func(cursor string) (next string, scanned int, err error)
 
-// scanTable calls page for each page of the table. If the scan stops partway through, the error explains how to resume.
-func (a *app) scanTable(ctx context.Context, from string, page processPageFunc) error {
-	at, err := a.forEachPage(ctx, from, page)
-	if err != nil && at != from {
-		return fmt.Errorf("stopped: %w; continue with --from %s", err, shellword.Quote(at))
+// scanTable calls process for each page of the table. If the scan stops partway, the error explains how to resume.
+func (a *app) scanTable(ctx context.Context, start string, process processPageFunc) error {
+	cursor, err := a.forEachPage(ctx, start, process)
+	if err != nil && cursor != start {
+		return fmt.Errorf("stopped: %w; continue with --from %s", err, shellword.Quote(cursor))
 	}
 	return err
 }
 
-// forEachPage calls page for each page of the table and displays progress. On error, it returns the cursor of the first
-// unfinished page.
-func (a *app) forEachPage(ctx context.Context, from string, page processPageFunc) (at string, _ error) {
+// forEachPage calls process for each page of the table and displays progress. On error, it returns the cursor of the
+// first unfinished page.
+func (a *app) forEachPage(ctx context.Context, start string, process processPageFunc) (cursor string, _ error) {
 	size, _ := a.store.Size(ctx) // If the size is unknown, a spinner is shown instead of a bar.
 	advance, finish := a.startProgress("items read", size.Records)
 	defer finish()
-	for at = from; ; {
-		next, read, err := page(at)
-		advance(read)
+	for cursor = start; ; {
+		next, scanned, err := process(cursor)
+		advance(scanned)
 		if err != nil || next == "" {
-			return at, err
+			return cursor, err
 		}
-		at = next
+		cursor = next
 		if ctx.Err() != nil {
-			return at, context.Cause(ctx)
+			return cursor, context.Cause(ctx)
 		}
 	}
 }
@@ -124,24 +124,24 @@ scanned and one write unit per KiB deleted.`,
 }
 
 func (a *app) purgeTable(ctx context.Context, s purgeScanFlags, dryRun bool) error {
-	read, deleted := 0, 0
-	err := a.scanTable(ctx, s.startCursor, func(at string) (string, int, error) {
+	scanned, deleted := 0, 0
+	err := a.scanTable(ctx, s.startCursor, func(cursor string) (string, int, error) {
 		page, err := a.store.Purge(ctx, store.PurgeRequest{
-			Cursor: at, ExpiredBy: engine.FromClient(a.client.Dedupe).Rules().ExpiryCutoff(a.now()), DryRun: dryRun,
+			Cursor: cursor, ExpiredBy: engine.FromClient(a.client.Dedupe).Rules().ExpiryCutoff(a.now()), DryRun: dryRun,
 			Wait: func(ctx context.Context) error { return throttle(ctx, s.rate) },
 		})
-		read += page.Scanned
+		scanned += page.Scanned
 		deleted += page.Deleted
 		return page.NextCursor, page.Scanned, err
 	})
-	word := "deleted"
+	label := "deleted"
 	if dryRun {
-		word = "expired"
+		label = "expired"
 	}
 	if a.asJSON {
-		err = errors.Join(err, a.printJSON(map[string]int{"read": read, word: deleted}))
+		err = errors.Join(err, a.printJSON(map[string]int{"read": scanned, label: deleted}))
 	} else {
-		fmt.Fprintf(a.stdout, "%d items read, %d %s\n", read, deleted, word)
+		fmt.Fprintf(a.stdout, "%d items read, %d %s\n", scanned, deleted, label)
 	}
 	if err == nil && dryRun && deleted > 0 {
 		a.suggestApply()

@@ -67,11 +67,11 @@ func (c *scopeTypoCheck) describeTypo() string {
 	for tenant := range c.tenants {
 		wanted.add(tenant)
 	}
-	record := "record"
+	subject := "record"
 	if c.operation != "" {
-		record += " of " + strconv.Quote(c.operation)
+		subject += " of " + strconv.Quote(c.operation)
 	}
-	return fmt.Sprintf("no %s has the tenant %s (found %s)", record, wanted, c.Tenants)
+	return fmt.Sprintf("no %s has the tenant %s (found %s)", subject, wanted, c.Tenants)
 }
 
 // Sample sizes for the typo check, in items. Rejecting a command requires a larger sample than printing a warning.
@@ -85,7 +85,7 @@ const (
 // a description of the likely typo.
 func (a *app) sampleTableForScopeTypos(ctx context.Context, c scopeTypoCheck, limit int) (problem string, _ error) {
 	q := store.Query{Full: true, Limit: firstSamplePageSize}
-	for read := 0; !c.Found && read < limit; {
+	for scanned := 0; !c.Found && scanned < limit; {
 		page, err := engine.FromClient(a.client.Dedupe).List(ctx, q)
 		if err != nil {
 			return "", fmt.Errorf("cannot check --operation and --tenant: %w", err)
@@ -96,9 +96,9 @@ func (a *app) sampleTableForScopeTypos(ctx context.Context, c scopeTypoCheck, li
 		if page.NextCursor == "" {
 			return c.describeTypo(), nil
 		}
-		read += page.Scanned
+		scanned += page.Scanned
 		q.Cursor = page.NextCursor
-		q.Limit = min(read, limit-read, sampleSizeToWarn)
+		q.Limit = min(scanned, limit-scanned, sampleSizeToWarn)
 	}
 	if c.describeTypo() == "" {
 		return "", nil
@@ -123,9 +123,9 @@ type cappedNameSet []string
 const maxNamesShown = 20
 
 func (s *cappedNameSet) add(name string) {
-	if i, known := slices.BinarySearch(*s, name); !known {
-		all := slices.Insert(*s, i, name)
-		*s = all[:min(len(all), maxNamesShown+1)] // Keep one extra name so that String knows to add "and more".
+	if i, found := slices.BinarySearch(*s, name); !found {
+		names := slices.Insert(*s, i, name)
+		*s = names[:min(len(names), maxNamesShown+1)] // Keep one extra name so that String knows to add "and more".
 	}
 }
 

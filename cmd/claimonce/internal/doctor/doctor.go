@@ -102,15 +102,15 @@ func (c *checker) stubConsumerConfig(source queue.Source) consumer.Config {
 	if c.KeyAttribute != "" { // The source must not unwrap a sampled message that has this attribute.
 		cfg.Key = consumer.KeyAttribute(c.KeyAttribute)
 	}
-	nothing := consumer.Job(func(context.Context, any) error { return nil })
-	if only := c.Worker.Scope().Operation; only != "" { // The worker has a single operation, so it needs no routes.
-		cfg.Operation = only
-		cfg.Handler = nothing
+	noop := consumer.Job(func(context.Context, any) error { return nil })
+	if name := c.Worker.Scope().Operation; name != "" { // The worker has a single operation, so it needs no routes.
+		cfg.Operation = name
+		cfg.Handler = noop
 		cfg.Recovery = dedupe.AtLeastOnce()
 		return cfg
 	}
 	for _, name := range c.Worker.Operations {
-		route := consumer.Route{Operation: name, Handler: nothing, Recovery: dedupe.AtLeastOnce()}
+		route := consumer.Route{Operation: name, Handler: noop, Recovery: dedupe.AtLeastOnce()}
 		cfg.Routes = append(cfg.Routes, route)
 	}
 	return cfg
@@ -134,15 +134,15 @@ func (c *checker) openSource(ctx context.Context) (queue.Source, error) {
 
 // checkClockSkew compares the local clock with the store's. Skew delays takeovers: a worker cannot tell which clock is
 // wrong, so it takes over a dead worker's claim only after the lease has expired according to both.
-func (c *checker) checkClockSkew(margin time.Duration) {
+func (c *checker) checkClockSkew(maxSkew time.Duration) {
 	clockSkew := c.Store.Describe().ClockSkew
 	if clockSkew == nil {
 		return
 	}
-	if ahead, known := clockSkew(); known {
+	if skew, known := clockSkew(); known {
 		c.markChecked("this machine's clock")
-		c.addErrorFindingIf(ahead.Abs() > margin,
-			fmt.Sprintf("the clocks of this machine and the store differ by %v, which delays takeovers", ahead.Abs()),
+		c.addErrorFindingIf(skew.Abs() > maxSkew,
+			fmt.Sprintf("the clocks of this machine and the store differ by %v, which delays takeovers", skew.Abs()),
 			"synchronize both clocks, for example with NTP")
 	}
 }
@@ -160,16 +160,16 @@ type Finding struct {
 	Fix     string `json:"fix,omitempty"`
 }
 
-func (c *checker) markChecked(what string) { c.Checked = append(c.Checked, what) }
+func (c *checker) markChecked(name string) { c.Checked = append(c.Checked, name) }
 
-func (c *checker) addErrorFindingIf(found bool, problem, fix string) {
-	if found {
+func (c *checker) addErrorFindingIf(cond bool, problem, fix string) {
+	if cond {
 		c.Findings = append(c.Findings, Finding{true, problem, fix})
 	}
 }
 
-func (c *checker) addWarningFindingIf(found bool, problem, fix string) {
-	if found {
+func (c *checker) addWarningFindingIf(cond bool, problem, fix string) {
+	if cond {
 		c.Findings = append(c.Findings, Finding{false, problem, fix})
 	}
 }
@@ -180,8 +180,8 @@ func (c *checker) addErrors(err error) {
 		return
 	}
 	// Strip the ErrMisconfigured prefix, which is redundant in a report about configuration.
-	whole := strings.ReplaceAll(err.Error(), dedupe.ErrMisconfigured.Error()+": ", "")
-	for _, problem := range splitProblems(whole) {
+	text := strings.ReplaceAll(err.Error(), dedupe.ErrMisconfigured.Error()+": ", "")
+	for _, problem := range splitProblems(text) {
 		cause := problem
 		if c.Worker.Queue != "" { // Compare root causes, because each AWS error has its own request ID.
 			cause = cmp.Or(rootCauseOf(problem, err), problem)

@@ -109,10 +109,10 @@ func (c *checker) checkTopicSettings(ctx context.Context, client *kgo.Client) er
 			"the retention and compaction of the topic "+topic+" were not checked: the broker does not report them",
 			"grant this user DESCRIBE_CONFIGS on the topic")
 	}
-	dead := settings[c.Worker.DeadLetterQueue]
-	c.addWarningFindingIf(dead.IsShortForDeadLetters(),
+	dlq := settings[c.Worker.DeadLetterQueue]
+	c.addWarningFindingIf(dlq.IsShortForDeadLetters(),
 		fmt.Sprintf("the topic %s keeps dead letters for only %v: they may expire before anybody sees them",
-			c.Worker.DeadLetterQueue, dead.Retention),
+			c.Worker.DeadLetterQueue, dlq.Retention),
 		"raise its retention.ms to a week or more")
 	return nil
 }

@@ -69,24 +69,24 @@ func (c *checker) readLambdaConfig(
 // onlambda and the recommendations in
 // https://docs.aws.amazon.com/lambda/latest/dg/services-sqs-configure.html.
 func (c *checker) checkLambdaTimeouts(timeout, window, visibility time.Duration) {
-	const minTimeout, advised = 10 * time.Second, 30 * time.Second
+	const minTimeout, advisedTimeout = 10 * time.Second, 30 * time.Second
 	fix := "set the function's timeout to 30 s or more"
 	c.addErrorFindingIf(timeout < minTimeout,
 		fmt.Sprintf("the function's timeout of %v leaves no time to record outcomes: "+
 			"every invocation will fail", timeout), fix)
-	c.addWarningFindingIf(timeout >= minTimeout && timeout < advised,
+	c.addWarningFindingIf(timeout >= minTimeout && timeout < advisedTimeout,
 		fmt.Sprintf("the function's timeout is only %v, and handlers are canceled 7 s before it expires", timeout), fix)
 	const visibilityFactor = 6 // recommended by AWS
-	enough := visibilityFactor*timeout + window
-	if timeout < minTimeout {
-		enough = visibilityFactor*advised + window // Assume that the function timeout is raised as advised above.
+	advisedVisibility := visibilityFactor*timeout + window
+	if timeout < minTimeout { // Assume that the function timeout is raised as advised above.
+		advisedVisibility = visibilityFactor*advisedTimeout + window
 	}
-	fix = fmt.Sprintf("set VisibilityTimeout to %.0f s", enough.Seconds())
+	fix = fmt.Sprintf("set VisibilityTimeout to %.0f s", advisedVisibility.Seconds())
 	c.addErrorFindingIf(visibility < timeout,
 		fmt.Sprintf("the queue's visibility timeout is %v, but the function may run for %v: "+
 			"Lambda requires a visibility timeout at least as long as the function's timeout",
 			visibility, timeout), fix)
-	c.addWarningFindingIf(visibility >= timeout && visibility < enough,
+	c.addWarningFindingIf(visibility >= timeout && visibility < advisedVisibility,
 		fmt.Sprintf("the queue's visibility timeout is only %v: "+
 			"AWS recommends six times the function's timeout plus the batching window, "+
 			"so that Lambda can retry a throttled batch",

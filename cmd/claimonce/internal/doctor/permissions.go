@@ -23,9 +23,9 @@ const (
 
 // reportIfDenied reports whether err was caused by a missing permission. If so, it adds a finding, unless the same one
 // has already been added.
-func (c *checker) reportIfDenied(err error, isError bool, on, consequence string) bool {
+func (c *checker) reportIfDenied(err error, isError bool, resource, consequence string) bool {
 	permission := awsclient.MissingPermission(err)
-	problem := fmt.Sprintf("%s is denied on %s: %s", permission, on, consequence)
+	problem := fmt.Sprintf("%s is denied on %s: %s", permission, resource, consequence)
 	if permission == "" || c.hasFinding(problem) {
 		return permission != ""
 	}
@@ -42,11 +42,11 @@ func (c *checker) reportIfDenied(err error, isError bool, on, consequence string
 
 // reportIfTableDenied is like reportIfDenied, for a table permission that every worker requires.
 func (c *checker) reportIfTableDenied(err error, operation string) bool {
-	on := "the table " + c.Table
+	resource := "the table " + c.Table
 	if len(c.Worker.Operations) > 1 {
-		on += fmt.Sprintf(" for the keys of %q", operation)
+		resource += fmt.Sprintf(" for the keys of %q", operation)
 	}
-	return c.reportIfDenied(err, true, on, textNeededByWorker)
+	return c.reportIfDenied(err, true, resource, textNeededByWorker)
 }
 
 // checkDescribePermissions checks the optional DescribeTable and DescribeTimeToLive permissions and returns false if
@@ -58,16 +58,16 @@ func (c *checker) checkDescribePermissions(ctx context.Context) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	on := "the table " + c.Table
+	resource := "the table " + c.Table
 	_, err := c.DynamoDB.DescribeTable(ctx, &dynamodb.DescribeTableInput{TableName: &c.Table})
-	describeDenied := c.reportIfDenied(err, false, on, "its keys and index were not checked")
+	describeDenied := c.reportIfDenied(err, false, resource, "its keys and index were not checked")
 	ttl, err := c.DynamoDB.DescribeTimeToLive(ctx, &dynamodb.DescribeTimeToLiveInput{TableName: &c.Table})
 	c.addWarningFindingIf(err == nil && ddbinspect.IsTTLOff(ttl.TimeToLiveDescription),
 		"the table's TTL is off, so expired records are never deleted", c.CommandLine("table", "create"))
-	if c.reportIfDenied(err, false, on, "its TTL was not checked") || describeDenied {
+	if c.reportIfDenied(err, false, resource, "its TTL was not checked") || describeDenied {
 		return false
 	}
-	c.markChecked(on)
+	c.markChecked(resource)
 	return true
 }
 
@@ -75,28 +75,28 @@ func (c *checker) checkDescribePermissions(ctx context.Context) bool {
 // batch size of 11 or a delay of 901 seconds. An access-denied error shows that the permission is missing. Any other
 // error is inconclusive, because SQS may validate arguments before it checks permissions.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_ReceiveMessage.html
-func (c *checker) checkSQSPermissions(ctx context.Context, url, deadURL string) {
+func (c *checker) checkSQSPermissions(ctx context.Context, url, dlqURL string) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	on, none := "the queue "+c.Worker.Queue, aws.String("claimonce-doctor")
+	resource, fakeHandle := "the queue "+c.Worker.Queue, aws.String("claimonce-doctor")
 	_, err := c.Worker.SQS.ReceiveMessage(ctx, &awssqs.ReceiveMessageInput{
 		QueueUrl: &url, MaxNumberOfMessages: 11, VisibilityTimeout: 1, WaitTimeSeconds: 1,
 	})
-	c.reportIfDenied(err, true, on, textNeededByWorker)
+	c.reportIfDenied(err, true, resource, textNeededByWorker)
 	_, err = c.Worker.SQS.ChangeMessageVisibility(ctx, &awssqs.ChangeMessageVisibilityInput{
-		QueueUrl: &url, ReceiptHandle: none, VisibilityTimeout: 1,
+		QueueUrl: &url, ReceiptHandle: fakeHandle, VisibilityTimeout: 1,
 	})
-	c.reportIfDenied(err, true, on, textNeededByWorker)
+	c.reportIfDenied(err, true, resource, textNeededByWorker)
 	if !c.AsWorker {
 		return
 	}
-	_, err = c.Worker.SQS.DeleteMessage(ctx, &awssqs.DeleteMessageInput{QueueUrl: &url, ReceiptHandle: none})
-	c.reportIfDenied(err, true, on, textNeededByWorker)
-	if deadURL == "" {
+	_, err = c.Worker.SQS.DeleteMessage(ctx, &awssqs.DeleteMessageInput{QueueUrl: &url, ReceiptHandle: fakeHandle})
+	c.reportIfDenied(err, true, resource, textNeededByWorker)
+	if dlqURL == "" {
 		return
 	}
 	_, err = c.Worker.SQS.SendMessage(ctx, &awssqs.SendMessageInput{
-		QueueUrl: &deadURL, MessageBody: aws.String("\x01"), DelaySeconds: 901,
+		QueueUrl: &dlqURL, MessageBody: aws.String("\x01"), DelaySeconds: 901,
 	})
 	c.reportIfDenied(err, false, "its dead-letter queue",
 		"messages are dead-lettered only by the redrive policy, with no reason attached")
