@@ -31,9 +31,9 @@ func mapConcurrently[T, R any](
 	ctx context.Context, opts RateAndProgressOptions, items []T, handle func(T) (R, error),
 ) ([]R, error) {
 	var (
-		found   = make([]R, len(items))
+		results = make([]R, len(items))
 		slots   = make(chan struct{}, concurrentCalls)
-		calls   sync.WaitGroup
+		wg      sync.WaitGroup
 		mu      sync.Mutex // guards errs and serializes calls to Progress
 		errs    []error
 		stopped atomic.Bool
@@ -43,13 +43,13 @@ func mapConcurrently[T, R any](
 		opts.throttle(ctx, start, i)
 		slots <- struct{}{}
 		if stopped.Load() || ctx.Err() != nil {
-			calls.Wait()
-			return found, joinFirstAndAuditErrors(append(errs, context.Cause(ctx)))
+			wg.Wait()
+			return results, joinFirstAndAuditErrors(append(errs, context.Cause(ctx)))
 		}
-		calls.Go(func() {
+		wg.Go(func() {
 			defer func() { <-slots }()
 			var err error
-			found[i], err = handle(item)
+			results[i], err = handle(item)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -60,8 +60,8 @@ func mapConcurrently[T, R any](
 			}
 		})
 	}
-	calls.Wait()
-	return found, joinFirstAndAuditErrors(errs)
+	wg.Wait()
+	return results, joinFirstAndAuditErrors(errs)
 }
 
 // throttle waits until the item at index is due. Due times are computed relative to start because sub-millisecond

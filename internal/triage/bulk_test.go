@@ -165,13 +165,13 @@ func TestReapplyingKeyListSkipsOperationsAlreadyRetried(t *testing.T) {
 			run(b, "x")
 			list := listOf(state, "x")
 			plan := b.preview(list, retryAll)
-			done := b.apply(plan)
+			result := b.apply(plan)
 			run(b, "x")
 			fresh := listOf(state, "x")
 
 			b.wantSkipped(list, retryAll, "the list may be outdated")
 			wantBulk(t, b.apply(plan), "[] [x: the record has changed since the preview]")
-			if _, err := b.DecideBulk(t.Context(), done, triage.RateAndProgressOptions{}); !errors.Is(err,
+			if _, err := b.DecideBulk(t.Context(), result, triage.RateAndProgressOptions{}); !errors.Is(err,
 				triage.ErrIncompleteDecision) {
 				t.Errorf("%s: reusing a result as a plan: got %v, want %v", state, err, triage.ErrIncompleteDecision)
 			}
@@ -251,8 +251,8 @@ func TestBulkSkipsARecordThatChangesOrExpiresAfterThePreview(t *testing.T) {
 
 		plan = b.preview(listOf(dedupe.StateFailed, "old"), retryAll)
 		time.Sleep(2 * rules.DefaultWindow)
-		if done := b.apply(plan); len(done.Skipped) != 1 || b.load("old").State != store.StateAbsent {
-			t.Errorf("got %+v, want the expired record skipped", done)
+		if result := b.apply(plan); len(result.Skipped) != 1 || b.load("old").State != store.StateAbsent {
+			t.Errorf("got %+v, want the expired record skipped", result)
 		}
 	})
 }
@@ -282,9 +282,9 @@ func TestInterruptedBulkRunResumesWithSameKeyList(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2950*time.Millisecond)
 		defer cancel()
 		opts := triage.RateAndProgressOptions{PerSecond: 10, Progress: func() { handled++ }}
-		done, err := b.DecideBulk(ctx, b.preview(list, retryAll), opts)
-		if !errors.Is(err, context.DeadlineExceeded) || !slices.Equal(ids(done.Records), all[:30]) || handled != 30 {
-			t.Fatalf("got %d records, %d progress calls, %v; want 30, 30, timeout", len(done.Records), handled, err)
+		result, err := b.DecideBulk(ctx, b.preview(list, retryAll), opts)
+		if !errors.Is(err, context.DeadlineExceeded) || !slices.Equal(ids(result.Records), all[:30]) || handled != 30 {
+			t.Fatalf("got %d records, %d progress calls, %v; want 30, 30, timeout", len(result.Records), handled, err)
 		}
 		if plan, err := b.PlanBulk(ctx, list, retryAll, opts); err == nil || len(plan.Records) > 0 {
 			t.Errorf("an interrupted preview: got %d records and %v, want only an error", len(plan.Records), err)

@@ -53,13 +53,13 @@ func (c *Client) planImport(
 	if err != nil {
 		return ImportPlan{}, err
 	}
-	found, err := mapConcurrently(ctx, opts, keys, func(key dedupe.Key) (importKeyClassification, error) {
+	classes, err := mapConcurrently(ctx, opts, keys, func(key dedupe.Key) (importKeyClassification, error) {
 		return c.classifyKeyForImport(ctx, key)
 	})
 	if err != nil {
 		return ImportPlan{}, err
 	}
-	return plan.withClassifiedKeys(keys, found), nil
+	return plan.withClassifiedKeys(keys, classes), nil
 }
 
 // Import records the plan's new keys as completed, or as terminated if the plan came from
@@ -77,26 +77,26 @@ func (c *Client) planImport(
 func (c *Client) Import(
 	ctx context.Context, plan ImportPlan, by Actor, opts RateAndProgressOptions,
 ) (ImportPlan, error) {
-	done := plan
-	done.NewKeys = nil
+	result := plan
+	result.NewKeys = nil
 	if err := by.validate(); err != nil {
-		return done, err
+		return result, err
 	}
 	keys, err := c.distinctKeys(plan.NewKeys) // The caller may have made the plan by hand.
 	if err != nil {
-		return done, err
+		return result, err
 	}
 	if err := c.auditImportIntent(ctx, keys, by); err != nil {
-		return done, err
+		return result, err
 	}
 	event := rules.OperatorOverride{
 		Action: rules.ActionImport, Operator: by.Name, Reason: by.Reason, Terminated: plan.AsTerminated,
 	}
-	found, err := mapConcurrently(ctx, opts, keys, func(key dedupe.Key) (importKeyClassification, error) {
+	classes, err := mapConcurrently(ctx, opts, keys, func(key dedupe.Key) (importKeyClassification, error) {
 		_, err := c.writeDecision(ctx, store.Record{Key: key}, event, rules.ActionImport.String(), by.Reason)
 		return c.classifyKeyAfterImport(ctx, key, err)
 	})
-	return done.withClassifiedKeys(keys, found), err
+	return result.withClassifiedKeys(keys, classes), err
 }
 
 // auditImportIntent stores one audit entry per operation name before the import. One per key is not needed: if a key's
@@ -108,8 +108,8 @@ func (c *Client) auditImportIntent(ctx context.Context, keys []dedupe.Key, by Ac
 			continue
 		}
 		audited[key.Operation] = true
-		all := store.Record{Key: dedupe.Key{Operation: key.Operation}}
-		if err := c.WriteIntentAuditEntry(ctx, by, rules.ActionImport.String(), all); err != nil {
+		rec := store.Record{Key: dedupe.Key{Operation: key.Operation}}
+		if err := c.WriteIntentAuditEntry(ctx, by, rules.ActionImport.String(), rec); err != nil {
 			return err
 		}
 	}
@@ -126,11 +126,11 @@ func (c *Client) classifyKeyAfterImport(
 	if !engine.IsAnyError(err, store.ErrConflict, store.ErrCorrupt, store.ErrNewerSchema) {
 		return importKeyClassification{}, err
 	}
-	found, loadErr := c.classifyKeyForImport(ctx, key)
-	if found.status == keyIsNew { // The conflicting record has since expired, so the key is still unprotected.
+	class, loadErr := c.classifyKeyForImport(ctx, key)
+	if class.status == keyIsNew { // The conflicting record has since expired, so the key is still unprotected.
 		return importKeyClassification{}, err
 	}
-	return found, loadErr
+	return class, loadErr
 }
 
 // An importKeyClassification is the import status of one key. Only unresolved records are kept in memory, because an
@@ -168,20 +168,20 @@ func (c *Client) classifyKeyForImport(ctx context.Context, key dedupe.Key) (impo
 }
 
 // withClassifiedKeys returns a copy of p with each key added to the group that matches its classification.
-func (p ImportPlan) withClassifiedKeys(keys []dedupe.Key, found []importKeyClassification) ImportPlan {
+func (p ImportPlan) withClassifiedKeys(keys []dedupe.Key, classes []importKeyClassification) ImportPlan {
 	p.Unresolved = slices.Clip(p.Unresolved) // Don't append into the original plan's backing arrays.
 	p.Unreadable = slices.Clip(p.Unreadable)
-	for i, f := range found {
-		switch f.status {
+	for i, c := range classes {
+		switch c.status {
 		case keyIsNew:
 			p.NewKeys = append(p.NewKeys, keys[i])
 		case keyIsCompleted:
 			p.Completed++
 		case keyIsUnresolved:
-			if p.AsTerminated && f.unresolved.State == store.StateTerminated && !rules.IsTerminatedEarly(f.unresolved) {
+			if p.AsTerminated && c.unresolved.State == store.StateTerminated && !rules.IsTerminatedEarly(c.unresolved) {
 				p.Terminated++
 			} else {
-				p.Unresolved = append(p.Unresolved, *f.unresolved)
+				p.Unresolved = append(p.Unresolved, *c.unresolved)
 			}
 		case keyIsUnreadable:
 			p.Unreadable = append(p.Unreadable, SkippedRecord{keys[i], reasonUnreadable})

@@ -63,11 +63,11 @@ func TestImportLeavesExistingRecordsForOperatorToResolve(t *testing.T) {
 	for _, outcome := range []error{errDown, dedupe.NotCommitted(errDown), dedupe.Permanent(errDown)} {
 		d, rec := newClient(outcome)
 		keys := append(lostKeys(2), key, key)
-		done := must(importAll(t.Context(), d, keys...))
-		if !slices.Equal(done.NewKeys, keys[:2]) || len(done.Unresolved) != 1 || done.Completed != 0 {
-			t.Fatalf("%s: got %+v, want two new keys and one unresolved record", rec.State, done)
+		result := must(importAll(t.Context(), d, keys...))
+		if !slices.Equal(result.NewKeys, keys[:2]) || len(result.Unresolved) != 1 || result.Completed != 0 {
+			t.Fatalf("%s: got %+v, want two new keys and one unresolved record", rec.State, result)
 		}
-		must(d.Decide(t.Context(), done.Unresolved[0],
+		must(d.Decide(t.Context(), result.Unresolved[0],
 			triage.Decision{Action: triage.ActionResolve, By: ann, Revision: rec.Revision, SkipSteps: true}))
 		again := must(importAll(t.Context(), d, keys...))
 		if again.Completed != 3 || len(again.NewKeys)+len(again.Unresolved) > 0 || deliver(t.Context(), d, key, nil) {
@@ -83,9 +83,9 @@ func TestImportReportsRecordsCreatedAfterPlanning(t *testing.T) {
 	plan := must(d.PlanImport(t.Context(), keys, triage.RateAndProgressOptions{}))
 	deliver(t.Context(), d, keys[0], nil)
 	deliver(t.Context(), d, keys[1], errDown)
-	done := must(d.Import(t.Context(), plan, ann, triage.RateAndProgressOptions{}))
-	if !slices.Equal(done.NewKeys, keys[2:]) || done.Completed != 1 || len(done.Unresolved) != 1 {
-		t.Fatalf("got %+v, want one new, one completed and one unresolved key", done)
+	result := must(d.Import(t.Context(), plan, ann, triage.RateAndProgressOptions{}))
+	if !slices.Equal(result.NewKeys, keys[2:]) || result.Completed != 1 || len(result.Unresolved) != 1 {
+		t.Fatalf("got %+v, want one new, one completed and one unresolved key", result)
 	}
 	if rec := must(engine.FromClient(d.Dedupe).Load(t.Context(), keys[1])); rec.State != store.StateUnknown {
 		t.Errorf("got state %s, want unknown", rec.State)
@@ -120,10 +120,10 @@ func TestImportWritesNothingIfValidationOrAuditFails(t *testing.T) {
 		d, _ := newClient(nil)
 		plan, by := triage.ImportPlan{NewKeys: slices.Clone(keys)}, ann
 		spoil(d, &plan, &by)
-		done, err := d.Import(t.Context(), plan, by, triage.RateAndProgressOptions{})
+		result, err := d.Import(t.Context(), plan, by, triage.RateAndProgressOptions{})
 		rec := must(engine.FromClient(d.Dedupe).Load(t.Context(), keys[0]))
-		if err == nil || len(done.NewKeys) > 0 || rec.Imported {
-			t.Errorf("without %s: got %+v, %v, want an error and no record", name, done, err)
+		if err == nil || len(result.NewKeys) > 0 || rec.Imported {
+			t.Errorf("without %s: got %+v, %v, want an error and no record", name, result, err)
 		}
 	}
 }
@@ -136,9 +136,9 @@ func TestImportHonorsRateLimitAndResumesAfterInterruption(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2950*time.Millisecond)
 		defer cancel()
 		opts := triage.RateAndProgressOptions{PerSecond: 10, Progress: func() { handled++ }}
-		done, err := d.Import(ctx, triage.ImportPlan{NewKeys: keys}, ann, opts)
-		if !errors.Is(err, context.DeadlineExceeded) || !slices.Equal(done.NewKeys, keys[:30]) || handled != 30 {
-			t.Fatalf("got %d keys, %d progress calls, %v; want 30, 30, timeout", len(done.NewKeys), handled, err)
+		result, err := d.Import(ctx, triage.ImportPlan{NewKeys: keys}, ann, opts)
+		if !errors.Is(err, context.DeadlineExceeded) || !slices.Equal(result.NewKeys, keys[:30]) || handled != 30 {
+			t.Fatalf("got %d keys, %d progress calls, %v; want 30, 30, timeout", len(result.NewKeys), handled, err)
 		}
 		rest := must(importAll(t.Context(), d, keys...))
 		if rest.Completed != 30 || !slices.Equal(rest.NewKeys, keys[30:]) {
@@ -157,10 +157,10 @@ func TestImportStopsWhenAuditWriteFails(t *testing.T) {
 			}
 			return nil
 		})
-		done, err := d.Import(t.Context(), triage.ImportPlan{NewKeys: lostKeys(5)}, ann,
+		result, err := d.Import(t.Context(), triage.ImportPlan{NewKeys: lostKeys(5)}, ann,
 			triage.RateAndProgressOptions{PerSecond: 1})
-		if _, unaudited := errors.AsType[*audit.UnauditedError](err); !unaudited || len(done.NewKeys) != 1 {
-			t.Errorf("got %+v, %v, want one imported key and an UnauditedError", done, err)
+		if _, unaudited := errors.AsType[*audit.UnauditedError](err); !unaudited || len(result.NewKeys) != 1 {
+			t.Errorf("got %+v, %v, want one imported key and an UnauditedError", result, err)
 		}
 	})
 }

@@ -30,11 +30,11 @@ func (c *Client) isTooEarlyToSearch(rec store.Record) bool {
 
 // DescribeSearchTime explains when an empty search result can be trusted. It returns "" if no outcome is in doubt.
 func (c *Client) DescribeSearchTime(rec store.Record) string {
-	switch at := c.SearchableAt(rec); {
+	switch t := c.SearchableAt(rec); {
 	case c.isTooEarlyToSearch(rec):
-		return "The provider may not show the last request until " + formatTime(at) + ", so search after that time."
-	case !at.IsZero():
-		return "Trust an empty search result only if you ran the search after " + formatTime(at) + "."
+		return "The provider may not show the last request until " + formatTime(t) + ", so search after that time."
+	case !t.IsZero():
+		return "Trust an empty search result only if you ran the search after " + formatTime(t) + "."
 	case !hasUnknownLatency(rec):
 		return ""
 	}

@@ -25,7 +25,7 @@ func (c *Client) writeDecision(
 	ctx context.Context, rec store.Record, ev rules.Event, action, reason string,
 ) (store.Record, error) {
 	// A temporary engine makes the write, so that its Observe hook can store the audit entry for just this decision.
-	var unaudited error
+	var auditErr error
 	cfg := c.engine().Config()
 	cfg.Window = c.dedupeWindowFor(rec)
 	cfg.Observe = func(ctx context.Context, t engine.Transition) {
@@ -42,7 +42,7 @@ func (c *Client) writeDecision(
 			Operator: t.Operator, Err: t.Err, Steps: steps,
 		})
 		addResolutionToAuditEntry(&e, rec, ev)
-		unaudited = writeOutcomeAuditEntry(ctx, c.AuditSink, e)
+		auditErr = writeOutcomeAuditEntry(ctx, c.AuditSink, e)
 	}
 	eng, err := engine.New(c.engine().Store(), cfg)
 	if err != nil {
@@ -55,7 +55,7 @@ func (c *Client) writeDecision(
 		o, _ := ev.(rules.OperatorOverride)
 		rec, err = ApplyOverride(ctx, engine.WrapOpaque[dedupe.Client](eng), rec, o)
 	}
-	return rec, cmp.Or(err, unaudited)
+	return rec, cmp.Or(err, auditErr)
 }
 
 // dedupeWindowFor returns the deduplication window for a write, that is, how long the record is kept after the
@@ -79,10 +79,10 @@ var errMissingActor = errors.New("an operator's decision requires the operator's
 // The target state must be StateCompleted, StateTerminated or StateRetryable. If res is not nil, its OutboxMessages are
 // stored to be sent later.
 func ResolveOutcome(
-	ctx context.Context, client *dedupe.Client, seen store.Record, who, reason string, to store.State,
+	ctx context.Context, client *dedupe.Client, seen store.Record, operator, reason string, to store.State,
 	res *dedupe.Result,
 ) (store.Record, error) {
-	return writeResolution(ctx, client, seen, rules.Resolve{To: to, Result: res, Reason: reason, Operator: who})
+	return writeResolution(ctx, client, seen, rules.Resolve{To: to, Result: res, Reason: reason, Operator: operator})
 }
 
 func writeResolution(
@@ -118,19 +118,19 @@ func ApplyOverride(
 	return engine.FromClient(client).ApplyEvent(ctx, seen, o)
 }
 
-// encodeResult prepares a result and its outbox messages for the store. writer is the decision's unique token.
+// encodeResult prepares a result and its outbox messages for the store. owner is the decision's unique token.
 func encodeResult(
-	ctx context.Context, eng *engine.Engine, rec store.Record, writer string, res *dedupe.Result,
+	ctx context.Context, eng *engine.Engine, rec store.Record, owner string, res *dedupe.Result,
 ) (_ *dedupe.Result, err error) {
 	if res == nil {
 		return nil, nil
 	}
-	given := *res
-	given.OutboxMessages, err = eng.AppendOutbox(ctx, rec, nil, res.OutboxMessages...)
+	clone := *res
+	clone.OutboxMessages, err = eng.AppendOutbox(ctx, rec, nil, res.OutboxMessages...)
 	if err != nil {
 		return nil, err
 	}
-	return new(eng.PrepareResult(ctx, rec, writer, given)), nil
+	return new(eng.PrepareResult(ctx, rec, owner, clone)), nil
 }
 
 // encodeCorrectedResult prepares an operator's replacement for the result of a completed record. It fails if the new
@@ -142,11 +142,11 @@ func encodeCorrectedResult(
 		return nil, fmt.Errorf("%w %s: its result is sealed; correct it from a program that has the Codec",
 			dedupe.ErrNotAllowed, rules.StateOf(&rec, eng.Now()))
 	}
-	kept := eng.PrepareResult(ctx, rec, o.NewOwner, *o.Result)
+	prepared := eng.PrepareResult(ctx, rec, o.NewOwner, *o.Result)
 	// When PrepareResult cannot store a body, it drops the body and records the reason in Omitted instead of failing.
-	if kept.Omitted != o.Result.Omitted {
+	if prepared.Omitted != o.Result.Omitted {
 		return nil, fmt.Errorf("the new result cannot be stored (%s); check MaxResultBytes, Blobs and Codec",
-			kept.Omitted)
+			prepared.Omitted)
 	}
-	return &kept, nil
+	return &prepared, nil
 }
