@@ -26,7 +26,7 @@ const (
 
 	recordsPerSegment = 100_000
 	bytesPerSegment   = 64 << 20
-	maxJobSegments    = 4096
+	maxSegments       = 4096
 
 	// A scan gives up if no page succeeds for maxOutage, or if a single page keeps failing for about that long.
 	maxOutage   = 10 * time.Minute
@@ -95,11 +95,11 @@ type RecordLister interface {
 
 // NewOperatorScan fetches the table's size and returns a scan tuned for that size.
 func NewOperatorScan(ctx context.Context, table RecordLister, opts Options) *OnDemandScan {
-	j := &OnDemandScan{Query: store.Query{Full: true}, opts: opts, table: table}
+	o := &OnDemandScan{Query: store.Query{Full: true}, opts: opts, table: table}
 	if size := table.Store().Describe().Size; size != nil {
-		j.size, j.sizeErr = size(ctx)
+		o.size, o.sizeErr = size(ctx)
 	}
-	return j
+	return o
 }
 
 // EstimatedRecords returns the table's approximate size, or 0 if that is unknown.
@@ -143,7 +143,7 @@ func (o *OnDemandScan) readerCount() int {
 // segmentCount returns the number of segments to split the table into. A small table gets a single segment, so that
 // scanning it takes few calls and returns records in a stable order.
 func (o *OnDemandScan) segmentCount() int {
-	return int(min(max(1, o.size.Records/recordsPerSegment, o.size.Bytes/bytesPerSegment), maxJobSegments))
+	return int(min(max(1, o.size.Records/recordsPerSegment, o.size.Bytes/bytesPerSegment), maxSegments))
 }
 
 // EstimateDuration estimates how long it takes to scan the given number of records, assuming that neither the CPU nor
@@ -155,15 +155,15 @@ func (o *OnDemandScan) EstimateDuration(records int64) time.Duration {
 }
 
 func durationAtRate(rate float64, records int64) time.Duration {
-	const longest = 1 << 62 // prevents time.Duration overflow
-	return time.Duration(min(float64(records)/rate*float64(time.Second), longest))
+	const maxDuration = 1 << 62 // prevents time.Duration overflow
+	return time.Duration(min(float64(records)/rate*float64(time.Second), maxDuration))
 }
 
 // Run scans the table and calls handle for each page, like [Scanner.Run].
 func (o *OnDemandScan) Run(ctx context.Context, handle func(store.Page, ResumePosition) error) error {
-	at := o.ResumeFrom
-	at.Segments = cmp.Or(at.Segments, o.segmentCount())
-	began := time.Now()
+	pos := o.ResumeFrom
+	pos.Segments = cmp.Or(pos.Segments, o.segmentCount())
+	start := time.Now()
 	var failingSince time.Time
 	s := &Scanner{
 		List: o.table.List, Query: o.Query, Prepare: o.Prepare,
@@ -176,15 +176,15 @@ func (o *OnDemandScan) Run(ctx context.Context, handle func(store.Page, ResumePo
 		if time.Since(failingSince) >= maxOutage {
 			s.Retries = 0
 		}
-		o.reportProgress(at, began, fmt.Errorf("retrying a page: %w", err))
+		o.reportProgress(pos, start, fmt.Errorf("retrying a page: %w", err))
 	}
-	o.reportProgress(at, began, o.unknownSizeWarning())
-	_, err := s.Run(ctx, at, func(page store.Page, after ResumePosition) error {
-		at = after
+	o.reportProgress(pos, start, o.unknownSizeWarning())
+	_, err := s.Run(ctx, pos, func(page store.Page, next ResumePosition) error {
+		pos = next
 		failingSince = time.Time{}
 		s.Retries = pageRetries
-		o.reportProgress(at, began, nil)
-		return handle(page, after)
+		o.reportProgress(pos, start, nil)
+		return handle(page, next)
 	})
 	if errors.Is(err, ErrStop) {
 		return nil
@@ -199,19 +199,19 @@ func (o *OnDemandScan) unknownSizeWarning() error {
 	return fmt.Errorf("the table's size is unknown, so the scan may be slow: %w", o.sizeErr)
 }
 
-func (o *OnDemandScan) reportProgress(at ResumePosition, began time.Time, err error) {
+func (o *OnDemandScan) reportProgress(pos ResumePosition, start time.Time, err error) {
 	if o.opts.Progress == nil {
 		return
 	}
-	p := Progress{Scanned: at.Scanned, Err: err}
-	if left := o.size.Records - at.Scanned; left >= 0 {
+	p := Progress{Scanned: pos.Scanned, Err: err}
+	if remaining := o.size.Records - pos.Scanned; remaining >= 0 {
 		p.Total = o.size.Records
-		p.TimeLeft = o.EstimateDuration(left)
-		if read, took := at.Scanned-o.ResumeFrom.Scanned, time.Since(began); read > 0 && took > estimateWarmUp {
-			p.TimeLeft = durationAtRate(float64(read)/took.Seconds(), left)
+		p.TimeLeft = o.EstimateDuration(remaining)
+		if n, elapsed := pos.Scanned-o.ResumeFrom.Scanned, time.Since(start); n > 0 && elapsed > estimateWarmUp {
+			p.TimeLeft = durationAtRate(float64(n)/elapsed.Seconds(), remaining)
 		}
 		if o.hasBilledReads() {
-			p.ReadUnitsLeft = o.ReadUnits(left)
+			p.ReadUnitsLeft = o.ReadUnits(remaining)
 		}
 	}
 	o.opts.Progress(p)

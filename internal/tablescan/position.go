@@ -42,9 +42,9 @@ func (p ResumePosition) advanceSegment(segment int, cursor string) ResumePositio
 // startSegment starts the next segment and returns the updated position and the segment's number.
 func (p ResumePosition) startSegment() (_ ResumePosition, segment int) {
 	segment = (p.FirstSegment + p.StartedSegments*segmentStride(p.Segments)) % p.Segments
-	open := map[int]string{segment: ""}
-	maps.Copy(open, p.Cursors)
-	p.Cursors = open
+	cursors := map[int]string{segment: ""}
+	maps.Copy(cursors, p.Cursors)
+	p.Cursors = cursors
 	p.StartedSegments++
 	return p, segment
 }

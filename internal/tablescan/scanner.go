@@ -86,8 +86,8 @@ func (s *Scanner) Run(
 		select {
 		case <-ctx.Done():
 		case <-r.requestPages(ctx):
-		case got := <-r.responses:
-			if err := r.handleResponse(ctx, got, handle); err != nil {
+		case resp := <-r.responses:
+			if err := r.handleResponse(ctx, resp, handle); err != nil {
 				return r.position, err
 			}
 		}
@@ -159,24 +159,26 @@ func (r *scanRun) takeSegment() (segment int) {
 
 // requestPage reads the segment's next page in a new goroutine.
 func (r *scanRun) requestPage(ctx context.Context, segment int) {
-	got := pageResponse{segment: segment, reservedDelay: r.rateLimitDelay(r.pageSize), startedAt: time.Now()}
-	r.nextPageAt = got.startedAt.Add(got.reservedDelay)
+	resp := pageResponse{segment: segment, reservedDelay: r.rateLimitDelay(r.pageSize), startedAt: time.Now()}
+	r.nextPageAt = resp.startedAt.Add(resp.reservedDelay)
 	list, prepare, q := r.List, r.Prepare, r.Query
 	q.Segment, q.TotalSegments = segment, r.position.Segments
 	q.Cursor = r.position.Cursors[segment]
 	if q.OnUnreadable != nil {
-		q.OnUnreadable = func(id string, err error) { got.unreadable = append(got.unreadable, unreadableItem{id, err}) }
+		q.OnUnreadable = func(id string, err error) {
+			resp.unreadable = append(resp.unreadable, unreadableItem{id, err})
+		}
 	}
 	r.readers.Go(func() {
-		if panicErr := safecall.RunInGoroutine(func() { got.page, got.err = list(ctx, q) }); panicErr != nil {
-			got.err = fmt.Errorf("the store %w", panicErr)
+		if panicErr := safecall.RunInGoroutine(func() { resp.page, resp.err = list(ctx, q) }); panicErr != nil {
+			resp.err = fmt.Errorf("the store %w", panicErr)
 		}
-		got.latency = time.Since(got.startedAt)
-		if prepare != nil && got.err == nil {
-			got.commit = prepare(ctx, got.page)
+		resp.latency = time.Since(resp.startedAt)
+		if prepare != nil && resp.err == nil {
+			resp.commit = prepare(ctx, resp.page)
 		}
 		select {
-		case r.responses <- got:
+		case r.responses <- resp:
 		case <-ctx.Done():
 		}
 	})
@@ -193,32 +195,32 @@ func (s *Scanner) rateLimitDelay(records int) time.Duration {
 
 // handleResponse passes a page to handle and advances the position, or schedules a retry if the read failed.
 func (r *scanRun) handleResponse(
-	ctx context.Context, got pageResponse, handle func(store.Page, ResumePosition) error,
+	ctx context.Context, resp pageResponse, handle func(store.Page, ResumePosition) error,
 ) error {
-	if got.err != nil && ctx.Err() != nil {
+	if resp.err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	r.adjustRate(got)
-	if got.err != nil {
-		return r.scheduleRetry(got)
+	r.adjustRate(resp)
+	if resp.err != nil {
+		return r.scheduleRetry(resp)
 	}
-	delete(r.failures, got.segment)
-	for _, item := range got.unreadable {
+	delete(r.failures, resp.segment)
+	for _, item := range resp.unreadable {
 		r.Query.OnUnreadable(item.id, item.err)
 	}
-	if got.commit != nil {
-		if err := got.commit(); err != nil {
+	if resp.commit != nil {
+		if err := resp.commit(); err != nil {
 			return err
 		}
 	}
-	next := r.position.advanceSegment(got.segment, got.page.NextCursor)
+	next := r.position.advanceSegment(resp.segment, resp.page.NextCursor)
 	next.Scanned += int64(r.pageSize)
-	if err := handle(got.page, next); err != nil {
+	if err := handle(resp.page, next); err != nil {
 		return err
 	}
 	r.position = next
-	if got.page.NextCursor != "" {
-		r.idleSegments = append(r.idleSegments, got.segment)
+	if resp.page.NextCursor != "" {
+		r.idleSegments = append(r.idleSegments, resp.segment)
 	}
 	return nil
 }
@@ -226,33 +228,33 @@ func (r *scanRun) handleResponse(
 // adjustRate updates the pacing after a response. requestPage reserved a rate-limit delay based on an estimated page
 // size, so adjustRate corrects the delay using the actual size. After a slow or failed page, congestion control halves
 // the number of pages in flight, as TCP does. If that number drops below one, the scan pauses between pages.
-func (r *scanRun) adjustRate(got pageResponse) {
-	if got.err == nil {
-		r.pageSize = max(got.page.Scanned, len(got.page.Records))
-		r.nextPageAt = r.nextPageAt.Add(r.rateLimitDelay(r.pageSize) - got.reservedDelay)
+func (r *scanRun) adjustRate(resp pageResponse) {
+	if resp.err == nil {
+		r.pageSize = max(resp.page.Scanned, len(resp.page.Records))
+		r.nextPageAt = r.nextPageAt.Add(r.rateLimitDelay(r.pageSize) - resp.reservedDelay)
 	}
 	inUse := float64(r.pagesInFlight())
 	// At a low Rate the scan spends most of its time waiting, so on average less than one page is in flight. Congestion
 	// control must halve that fraction. Starting from a whole page could produce a pause shorter than the existing
 	// rate-limit delay, which would have no effect.
-	if got.reservedDelay > nominalPageLatency {
-		inUse = float64(nominalPageLatency) / float64(got.reservedDelay)
+	if resp.reservedDelay > nominalPageLatency {
+		inUse = float64(nominalPageLatency) / float64(resp.reservedDelay)
 	}
-	r.congestion.adjustCongestionWindow(got, inUse, max(r.Parallel, 1))
+	r.congestion.adjustCongestionWindow(resp, inUse, max(r.Parallel, 1))
 	r.pauseFor(r.congestion.pageDelay())
 }
 
-func (r *scanRun) scheduleRetry(got pageResponse) error {
-	failures := r.failures[got.segment]
+func (r *scanRun) scheduleRetry(resp pageResponse) error {
+	failures := r.failures[resp.segment]
 	r.pauseFor(backoff.ExponentialDelay(minBackoff, maxBackoff, failures))
-	if failures >= r.Retries || errors.Is(got.err, store.ErrMisconfigured) {
-		return &PageError{Segment: got.segment, Err: got.err}
+	if failures >= r.Retries || errors.Is(resp.err, store.ErrMisconfigured) {
+		return &PageError{Segment: resp.segment, Err: resp.err}
 	}
 	if r.OnRetry != nil {
-		r.OnRetry(got.err)
+		r.OnRetry(resp.err)
 	}
-	r.failures[got.segment]++
-	r.idleSegments = append(r.idleSegments, got.segment)
+	r.failures[resp.segment]++
+	r.idleSegments = append(r.idleSegments, resp.segment)
 	return nil
 }
 

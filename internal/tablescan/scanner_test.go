@@ -73,8 +73,8 @@ func ignore(store.Page, tablescan.ResumePosition) error { return nil }
 func timeScan(t *testing.T, s *tablescan.Scanner) time.Duration {
 	t.Helper()
 	began := time.Now()
-	if at, err := s.Run(t.Context(), tablescan.ResumePosition{Segments: 32}, ignore); err != nil || !at.Done() {
-		t.Fatalf("the scan stopped at %+v: %v", at, err)
+	if pos, err := s.Run(t.Context(), tablescan.ResumePosition{Segments: 32}, ignore); err != nil || !pos.Done() {
+		t.Fatalf("the scan stopped at %+v: %v", pos, err)
 	}
 	return time.Since(began)
 }
@@ -86,12 +86,12 @@ func TestResumedScansHandleEachPageOnce(t *testing.T) {
 			saved, _ := json.Marshal(tablescan.ResumePosition{Segments: segments, FirstSegment: segments / 2})
 			var seen []string
 			for run, err := 0, errThrottled; err != nil; run++ {
-				var at tablescan.ResumePosition
-				if err := json.Unmarshal(saved, &at); err != nil {
+				var pos tablescan.ResumePosition
+				if err := json.Unmarshal(saved, &pos); err != nil {
 					t.Fatal(err)
 				}
 				s := tablescan.Scanner{List: tb.list, Parallel: run % 6}
-				_, err = s.Run(t.Context(), at, func(page store.Page, after tablescan.ResumePosition) error {
+				_, err = s.Run(t.Context(), pos, func(page store.Page, after tablescan.ResumePosition) error {
 					if len(seen) == 7*(run+1) {
 						return errors.New("the disk is full")
 					}
@@ -126,9 +126,9 @@ func TestSegmentsInFlightAreFarApart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := tablescan.Scanner{List: (&fakeTable{pages: 2}).list, Parallel: 4}
 		_, _ = s.Run(t.Context(), tablescan.ResumePosition{Segments: 256},
-			func(_ store.Page, at tablescan.ResumePosition) error {
-				for a := range at.Cursors {
-					for b := range at.Cursors {
+			func(_ store.Page, pos tablescan.ResumePosition) error {
+				for a := range pos.Cursors {
+					for b := range pos.Cursors {
 						if a < b && b-a < 8 {
 							t.Fatalf("segments %d and %d are close together but were scanned concurrently", a, b)
 						}
@@ -216,14 +216,14 @@ func TestFailingSegmentStopsTheScanAndCanBeSkipped(t *testing.T) {
 				return pageTime, cause
 			}}
 			s := tablescan.Scanner{List: tb.list, Retries: 2}
-			at, err := s.Run(t.Context(), tablescan.ResumePosition{Segments: 5}, ignore)
+			pos, err := s.Run(t.Context(), tablescan.ResumePosition{Segments: 5}, ignore)
 			failed, ok := errors.AsType[*tablescan.PageError](err)
 			if !ok || !errors.Is(err, cause) || tries != wantTries {
 				t.Fatalf("got %v after %d tries, want %v after %d", err, tries, cause, wantTries)
 			}
-			at, err = s.Run(t.Context(), at.SkipSegment(failed.Segment), ignore)
-			if err != nil || at.Scanned != 4*2*pageSize {
-				t.Errorf("got %+v and %v, want the other four segments scanned", at, err)
+			pos, err = s.Run(t.Context(), pos.SkipSegment(failed.Segment), ignore)
+			if err != nil || pos.Scanned != 4*2*pageSize {
+				t.Errorf("got %+v and %v, want the other four segments scanned", pos, err)
 			}
 		})
 	}
@@ -231,7 +231,7 @@ func TestFailingSegmentStopsTheScanAndCanBeSkipped(t *testing.T) {
 
 func TestStorePanicIsReturnedAsError(t *testing.T) {
 	s := tablescan.Scanner{List: func(context.Context, store.Query) (store.Page, error) { panic("broken") }}
-	if at, err := s.Run(t.Context(), tablescan.ResumePosition{Segments: 1}, ignore); err == nil || at.Done() {
-		t.Errorf("got %+v and %v, want an error", at, err)
+	if pos, err := s.Run(t.Context(), tablescan.ResumePosition{Segments: 1}, ignore); err == nil || pos.Done() {
+		t.Errorf("got %+v and %v, want an error", pos, err)
 	}
 }
