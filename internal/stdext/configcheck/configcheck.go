@@ -16,9 +16,9 @@ const MinKeyTTL = 3 * time.Second
 // Problems collects errors for [errors.Join].
 type Problems []error
 
-// AddIf adds a problem if wrong is true.
-func (p *Problems) AddIf(wrong bool, format string, args ...any) {
-	if wrong {
+// AddIf adds a problem if cond is true.
+func (p *Problems) AddIf(cond bool, format string, args ...any) {
+	if cond {
 		*p = append(*p, fmt.Errorf(format, args...))
 	}
 }

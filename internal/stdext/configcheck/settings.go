@@ -13,10 +13,10 @@ func NewInspectableSettings(values ...any) InspectableSettings { return Inspecta
 
 func (s InspectableSettings) settingValues() []any { return s.values }
 
-// SettingOf returns the setting of type T, such as sqs.Config, if part (a source or store) has one.
-func SettingOf[T any](part any) (value T, ok bool) {
-	carrier, ok := part.(interface{ settingValues() []any })
-	if !ok || reflect.ValueOf(part).IsZero() { // A test may pass a nil pointer for a source or store.
+// SettingOf returns the setting of type T, such as sqs.Config, if component (a source or store) has one.
+func SettingOf[T any](component any) (value T, ok bool) {
+	carrier, ok := component.(interface{ settingValues() []any })
+	if !ok || reflect.ValueOf(component).IsZero() { // A test may pass a nil pointer for a source or store.
 		return value, false
 	}
 	for _, v := range carrier.settingValues() {

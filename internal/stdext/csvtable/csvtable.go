@@ -41,21 +41,21 @@ func Read(r io.Reader, columns []string, row func(number int, cells []string) er
 
 // ReadUntrimmed is like [Read] but preserves a cell's trailing whitespace and any whitespace inside quotes.
 func ReadUntrimmed(r io.Reader, columns []string, row func(number int, cells []string) error) error {
-	t := &parser{columns: columns}
+	p := &parser{columns: columns}
 	cells := make([]string, len(columns))
-	t.onRow = func(number int, record []string) error {
-		if t.header == nil {
+	p.onRow = func(number int, record []string) error {
+		if p.header == nil {
 			return nil
 		}
-		if len(record) != len(t.header) { // An unquoted separator shifted the cells, or the file is truncated.
-			return t.columnCountError(record)
+		if len(record) != len(p.header) { // An unquoted separator shifted the cells, or the file is truncated.
+			return p.columnCountError(record)
 		}
-		for i, at := range t.indexes {
-			cells[i] = strings.Clone(record[at]) // Otherwise, retaining one cell would pin the whole row in memory.
+		for i, index := range p.indexes {
+			cells[i] = strings.Clone(record[index]) // Otherwise, retaining one cell would pin the whole row in memory.
 		}
 		return row(number, cells)
 	}
-	return t.readFile(normalizeEncodingAndNewlines(r))
+	return p.readFile(normalizeEncodingAndNewlines(r))
 }
 
 // ReadWithTitlesAndFooters is like [Read] but also passes title and footer lines to the callback, which must
@@ -65,21 +65,21 @@ func ReadUntrimmed(r io.Reader, columns []string, row func(number int, cells []s
 // below the header may have fewer cells than the header, but never more. Rows from the same export share one header
 // slice, and each appended export gets a new one. A file that may have been truncated mid-row is rejected.
 func ReadWithTitlesAndFooters(r io.Reader, columns []string, row func(number int, header, cells []string) error) error {
-	t := &parser{columns: columns}
+	p := &parser{columns: columns}
 	wholeRow := true
-	t.onRow = func(number int, record []string) error {
-		width := len(t.header)
+	p.onRow = func(number int, record []string) error {
+		width := len(p.header)
 		wholeRow = len(record) >= width
-		if t.header != nil && wholeRow {
+		if p.header != nil && wholeRow {
 			if !isEmptyRow(record[width:]) {
-				return t.columnCountError(record)
+				return p.columnCountError(record)
 			}
 			record = record[:width]
 		}
-		return row(number, t.header, trimCells(record))
+		return row(number, p.header, trimCells(record))
 	}
 	text := normalizeEncodingAndNewlines(r)
-	if err := t.readFile(text); err != nil {
+	if err := p.readFile(text); err != nil {
 		return err
 	}
 	if text.lastByte == '\n' || text.lastByte == '"' && wholeRow {
@@ -179,15 +179,15 @@ func findHeader(text string, columns []string) (headerLocation, error) {
 
 // columnIndexes returns the index of each column name in cells, or nil if any is missing, meaning that the row is not a
 // header.
-func columnIndexes(cells, columns []string) (at []int) {
+func columnIndexes(cells, columns []string) (indexes []int) {
 	for _, column := range columns {
 		i := slices.IndexFunc(cells, func(cell string) bool { return matchesColumn(cell, column) })
 		if i < 0 {
 			return nil
 		}
-		at = append(at, i)
+		indexes = append(indexes, i)
 	}
-	return at
+	return indexes
 }
 
 func matchesColumn(cell, column string) bool {
@@ -213,8 +213,8 @@ func (p *parser) readRows(in *csv.Reader) error {
 		if errors.Is(err, io.EOF) {
 			return p.lineErrors.Err()
 		}
-		if malformed, ok := errors.AsType[*csv.ParseError](err); ok {
-			p.lineErrors.Add(p.titleLines+malformed.StartLine, malformed.Err)
+		if parseErr, ok := errors.AsType[*csv.ParseError](err); ok {
+			p.lineErrors.Add(p.titleLines+parseErr.StartLine, parseErr.Err)
 			continue
 		}
 		if err != nil {
@@ -227,8 +227,8 @@ func (p *parser) readRows(in *csv.Reader) error {
 }
 
 func (p *parser) handleRow(number int, record []string) error {
-	if at := columnIndexes(record, p.columns); at != nil {
-		p.indexes = at
+	if indexes := columnIndexes(record, p.columns); indexes != nil {
+		p.indexes = indexes
 		p.header = make([]string, len(record))
 		for i, name := range trimCells(record) {
 			p.header[i] = strings.ToLower(name)
@@ -250,8 +250,8 @@ func (p *parser) handleRow(number int, record []string) error {
 // counting the separators inside the quoted cell.
 func (p *parser) quoteSpansRows(record []string) bool {
 	for column, cell := range record {
-		first, rest, broken := strings.Cut(cell, "\n")
-		if !broken {
+		first, rest, multiline := strings.Cut(cell, "\n")
+		if !multiline {
 			continue
 		}
 		last := rest[strings.LastIndexByte(rest, '\n')+1:]

@@ -47,7 +47,7 @@ type chunkJoiningReader struct {
 }
 
 // Read implements [io.Reader].
-func (r *chunkJoiningReader) Read(to []byte) (int, error) {
+func (r *chunkJoiningReader) Read(p []byte) (int, error) {
 	for len(r.unread) == 0 {
 		if r.err != nil {
 			return 0, r.err
@@ -55,7 +55,7 @@ func (r *chunkJoiningReader) Read(to []byte) (int, error) {
 		r.unread, r.err = r.next()
 	}
 	r.lastByte = r.unread[len(r.unread)-1]
-	n := copy(to, r.unread)
+	n := copy(p, r.unread)
 	r.unread = r.unread[n:]
 	return n, nil
 }
@@ -80,7 +80,7 @@ func readNormalizedLine(in *bufio.Reader) ([]byte, error) {
 func utf16Decoder(in io.Reader, order binary.ByteOrder) func() ([]byte, error) {
 	var raw [2]byte
 	var encoded []byte
-	unit := func() (rune, error) {
+	readUnit := func() (rune, error) {
 		_, err := io.ReadFull(in, raw[:])
 		if errors.Is(err, io.ErrUnexpectedEOF) {
 			err = errors.New("the file ends in the middle of a character; get a complete copy")
@@ -88,10 +88,10 @@ func utf16Decoder(in io.Reader, order binary.ByteOrder) func() ([]byte, error) {
 		return rune(order.Uint16(raw[:])), err
 	}
 	return func() ([]byte, error) {
-		r, err := unit()
+		r, err := readUnit()
 		if err == nil && utf16.IsSurrogate(r) {
 			var second rune
-			second, err = unit()
+			second, err = readUnit()
 			r = utf16.DecodeRune(r, second)
 		}
 		if err != nil {

@@ -12,14 +12,14 @@ type hardDeadlineKey struct{}
 
 // WithHardDeadline returns a copy of ctx with a hard deadline, which caps the durations given to [WithTimeout] and
 // [WithGracePeriod]. The returned context itself is not canceled at that deadline.
-func WithHardDeadline(ctx context.Context, end time.Time) context.Context {
-	return context.WithValue(ctx, hardDeadlineKey{}, end)
+func WithHardDeadline(ctx context.Context, deadline time.Time) context.Context {
+	return context.WithValue(ctx, hardDeadlineKey{}, deadline)
 }
 
 // HardDeadline returns the deadline set by [WithHardDeadline], or the zero time if there is none.
 func HardDeadline(ctx context.Context) time.Time {
-	end, _ := ctx.Value(hardDeadlineKey{}).(time.Time)
-	return end
+	deadline, _ := ctx.Value(hardDeadlineKey{}).(time.Time)
+	return deadline
 }
 
 // WithTimeout returns a context that ignores the cancellation of ctx and expires after d, subject to the hard deadline.
@@ -30,9 +30,9 @@ func WithTimeout(ctx context.Context, d time.Duration) (context.Context, context
 // WithGracePeriod returns a context that is canceled a grace period d after ctx is done. It does not inherit the
 // deadline of ctx.
 func WithGracePeriod(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
-	out, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	detached, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(CapToHardDeadline(ctx, d), cancel) })
-	return out, func() {
+	return detached, func() {
 		stop()
 		cancel()
 	}
@@ -47,11 +47,11 @@ const hardDeadlineGrace = time.Second
 // handler outlives its invocation in a process that is still running, and storing its outcome late is better than
 // losing it.
 func CapToHardDeadline(ctx context.Context, d time.Duration) time.Duration {
-	end := HardDeadline(ctx)
-	if end.IsZero() || time.Since(end) > hardDeadlineGrace {
+	deadline := HardDeadline(ctx)
+	if deadline.IsZero() || time.Since(deadline) > hardDeadlineGrace {
 		return d
 	}
-	return min(d, time.Until(end))
+	return min(d, time.Until(deadline))
 }
 
 // BatchSettleTimeout is the time allowed for acking, nacking or dead-lettering the messages of a batch after the time

@@ -12,18 +12,18 @@ import (
 // New returns a logger that writes to [slog.Default] until [SetTarget] is called.
 func New() *slog.Logger { return slog.New(&inheritedLoggerHandler{}) }
 
-// SetTarget redirects all subsequent output from the logger late to target. It does nothing if that logger already has
-// a target or was not created by [New]. It is safe for concurrent use.
-func SetTarget(late, target *slog.Logger) {
-	if h, ok := late.Handler().(*inheritedLoggerHandler); ok {
+// SetTarget redirects all subsequent output from logger to target. It does nothing if logger already has a target or
+// was not created by [New]. It is safe for concurrent use.
+func SetTarget(logger, target *slog.Logger) {
+	if h, ok := logger.Handler().(*inheritedLoggerHandler); ok {
 		h.target.CompareAndSwap(nil, target)
 	}
 }
 
 // TargetSetter returns a function that calls [SetTarget] on the given logger. Stores and senders expose this function
 // as their InheritLogger capability, and the consumer calls it with its own logger.
-func TargetSetter(late *slog.Logger) func(*slog.Logger) {
-	return func(target *slog.Logger) { SetTarget(late, target) }
+func TargetSetter(logger *slog.Logger) func(*slog.Logger) {
+	return func(target *slog.Logger) { SetTarget(logger, target) }
 }
 
 type inheritedLoggerHandler struct{ target atomic.Pointer[slog.Logger] }

@@ -132,17 +132,17 @@ func childValue(value json.RawMessage, token string) (found json.RawMessage, _ e
 		}
 	}
 	object, _ := ParseObject(string(value)) // If value is not an object, the result is empty.
-	alike := 0
+	matches := 0
 	for _, m := range object {
 		if strings.EqualFold(m.Name, token) { // encoding/json ignores case, so the handler could see any of these.
-			alike++
+			matches++
 		}
 		if m.Name == token {
 			found = m.Value
 		}
 	}
-	if alike > 1 {
-		return nil, fmt.Errorf("%d members are named %s, ignoring case", alike, token)
+	if matches > 1 {
+		return nil, fmt.Errorf("%d members are named %s, ignoring case", matches, token)
 	}
 	return found, nil
 }

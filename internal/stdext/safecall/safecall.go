@@ -19,23 +19,23 @@ func RunInGoroutine(f func()) error {
 
 // Finally runs f on the current goroutine and afterward invokes the callback, passing nil if f returned normally or an
 // error if it did not. If f calls runtime.Goexit, the callback still runs, but Finally does not return.
-func Finally(f func(), then func(panicErr error)) {
+func Finally(f func(), onDone func(panicErr error)) {
 	panicErr := ErrGoexit
 	defer func() {
 		if v := recover(); v != nil {
 			panicErr = PanicToError(v)
 		}
-		then(panicErr)
+		onDone(panicErr)
 	}()
 	f()
 	panicErr = nil
 }
 
-// Recover converts a panic into an error and stores it in *err. It must be deferred. The who argument identifies the
+// Recover converts a panic into an error and stores it in *err. It must be deferred. The name argument identifies the
 // code that panicked.
-func Recover(err *error, who string) {
+func Recover(err *error, name string) {
 	if v := recover(); v != nil {
-		*err = fmt.Errorf("%s %w", who, PanicToError(v))
+		*err = fmt.Errorf("%s %w", name, PanicToError(v))
 	}
 }
 

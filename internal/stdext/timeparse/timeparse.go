@@ -33,20 +33,20 @@ func UnixAnyUnit(text string) (_ time.Time, ok bool) {
 	return time.Time{}, false
 }
 
-// Parse parses an RFC 3339 timestamp. The place argument describes where the text came from and is used as the prefix
+// Parse parses an RFC 3339 timestamp. The source argument describes where the text came from and is used as the prefix
 // of any error. Errors explain the problem but never quote the text.
-func Parse(place, text string) (time.Time, error) {
+func Parse(source, text string) (time.Time, error) {
 	t, err := time.Parse(time.RFC3339, text)
 	if err != nil {
 		t, err = time.Parse(layoutOffsetWithoutColon, text)
 	}
 	switch {
 	case err != nil && lacksOnlyZone(text):
-		return t, fmt.Errorf("%s has no time zone; keep the key, and add Z for UTC or an offset such as +01:00", place)
+		return t, fmt.Errorf("%s has no time zone; keep the key, and add Z for UTC or an offset such as +01:00", source)
 	case err != nil:
-		return t, fmt.Errorf("%s is not an RFC 3339 time such as 2026-01-31T12:00:00Z", place)
+		return t, fmt.Errorf("%s is not an RFC 3339 time such as 2026-01-31T12:00:00Z", source)
 	case t.IsZero(): // The zero time means "age unknown", so the message would bypass the age check.
-		return t, fmt.Errorf("%s is the zero time (January 1, year 1): the producer never set it", place)
+		return t, fmt.Errorf("%s is the zero time (January 1, year 1): the producer never set it", source)
 	}
 	return t, nil
 }
