@@ -114,14 +114,14 @@ func (a Alarm) dataPointAt(m SamplesByMetric, end time.Time) dataPoint {
 	return evalMetricMath(a.Expression, points)
 }
 
-func (q MetricStatistic) between(m SamplesByMetric, start, end time.Time) dataPoint {
+func (ms MetricStatistic) between(m SamplesByMetric, start, end time.Time) dataPoint {
 	var values []float64
-	for _, s := range m[q.Metric] {
+	for _, s := range m[ms.Metric] {
 		if s.At.After(start) && !s.At.After(end) {
 			values = append(values, s.Value)
 		}
 	}
-	return computeStatistic(q.Statistic, values)
+	return computeStatistic(ms.Statistic, values)
 }
 
 func computeStatistic(name string, values []float64) dataPoint {

@@ -51,13 +51,13 @@ func New(t testing.TB, changes ...func(*console.Config)) *Harness {
 	h := &Harness{t: t, Store: &CountingStore{Store: memstore.New()}, Trail: &CountingAuditTrail{}}
 	client, err := dedupe.NewClient(h.Store, dedupe.Config{
 		Logger: slog.New(slog.DiscardHandler),
-		Observe: func(ctx context.Context, o dedupe.Transition) {
-			if o.From != o.To {
-				e := audit.EntryOf(o)
+		Observe: func(ctx context.Context, tr dedupe.Transition) {
+			if tr.From != tr.To {
+				e := audit.EntryOf(tr)
 				if h.Trail.Details {
-					e.Key = o.Key.ID
-					e.Labels = o.Labels
-					e.Failure = o.Failure
+					e.Key = tr.Key.ID
+					e.Labels = tr.Labels
+					e.Failure = tr.Failure
 				}
 				basetest.Must(t, h.Trail.Memory.Append(ctx, []audit.Entry{e}))
 			}
@@ -194,9 +194,9 @@ func (s *CountingStore) Load(ctx context.Context, key dedupe.Key) (store.Record,
 
 // CompareAndSwap implements [store.Store]. Only successful writes are counted.
 func (s *CountingStore) CompareAndSwap(
-	ctx context.Context, key dedupe.Key, e store.Precondition, next store.Record,
+	ctx context.Context, key dedupe.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
-	rec, err := s.Store.CompareAndSwap(ctx, key, e, next)
+	rec, err := s.Store.CompareAndSwap(ctx, key, expect, next)
 	if err == nil {
 		s.Writes.Add(1)
 	}

@@ -37,14 +37,14 @@ func NewTab(t testing.TB, site http.Handler) BrowserPage {
 }
 
 // NewTab returns a blank browser tab that is signed in to the console with the given user name and permissions.
-func (w *Harness) NewTab(name string, permissions console.Permissions) BrowserPage {
-	p := NewTab(w.t, w.Console)
+func (h *Harness) NewTab(name string, permissions console.Permissions) BrowserPage {
+	p := NewTab(h.t, h.Console)
 	p.user = console.User{Name: name, Permissions: permissions}
 	return p
 }
 
 // OpenPage opens a page as the user "ann", who has all permissions.
-func (w *Harness) OpenPage(ref string) BrowserPage { return w.NewTab("ann", AllPermissions).Get(ref) }
+func (h *Harness) OpenPage(ref string) BrowserPage { return h.NewTab("ann", AllPermissions).Get(ref) }
 
 // AsUser returns a copy of the page that sends its requests as the named user, with the same permissions.
 func (p BrowserPage) AsUser(name string) BrowserPage {
@@ -184,18 +184,18 @@ var references = regexp.MustCompile(`(?:href|src|action)="([^"]*)"`)
 // must serve the console under prefix. The test fails if a page refers to a URL outside that prefix.
 func RunSmokeTest(t *testing.T, prefix string, mount func(http.Handler) http.Handler) {
 	synctest.Test(t, func(t *testing.T) {
-		w := New(t)
-		w.AddUnknownRefunds("order-17")
-		w.Queue.AddDeadLetters("order-18")
-		p := w.NewTab("ann", AllPermissions)
-		p.site = mount(w.Console)
+		h := New(t)
+		h.AddUnknownRefunds("order-17")
+		h.Queue.AddDeadLetters("order-18")
+		p := h.NewTab("ann", AllPermissions)
+		p.site = mount(h.Console)
 		see := func(next BrowserPage, texts ...string) {
 			t.Helper()
 			p = next.WantHTML(texts...)
 			checkPageLinks(p, prefix)
 		}
 		see(p.Get(prefix), "1 operation needs you")
-		see(p.Click("order-17"), w.LoadRecord("order-17").DownstreamKeys("pay-back")[0])
+		see(p.Click("order-17"), h.LoadRecord("order-17").DownstreamKeys("pay-back")[0])
 		see(p.Submit("Dark"), "<h1>order-17")
 		see(p.Click(CompleteAllLabel), "Unknown", "Afterwards", "Completed")
 		see(p.Submit("Resolve", "reason=re_91"), "Done")
@@ -206,8 +206,8 @@ func RunSmokeTest(t *testing.T, prefix string, mount func(http.Handler) http.Han
 		see(p.Click("Decisions"), "Started a redrive", "fixed", "order-17", "Decided: completed", "ann", "re_91")
 		see(p.Click("order-17"), "Completed")
 		see(p.Click("Overview"), "Nothing needs you")
-		w.WantState(store.StateCompleted, "order-17")
-		basetest.WantEqual(t, "redriven", strings.Join(w.Queue.Sent, " "), "order-18")
+		h.WantState(store.StateCompleted, "order-17")
+		basetest.WantEqual(t, "redriven", strings.Join(h.Queue.Sent, " "), "order-18")
 	})
 }
 

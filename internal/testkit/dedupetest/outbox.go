@@ -20,10 +20,10 @@ type RecordingSender struct {
 }
 
 // Send implements [store.Sender].
-func (s *RecordingSender) Send(_ context.Context, d store.OutboxBatch) error {
+func (s *RecordingSender) Send(_ context.Context, batch store.OutboxBatch) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.Sent = append(s.Sent, d)
+	s.Sent = append(s.Sent, batch)
 	if len(s.NextErrs) > 0 {
 		err := s.NextErrs[0]
 		s.NextErrs = s.NextErrs[1:]

@@ -81,12 +81,12 @@ func New(t *testing.T, store store.Store, edits ...func(*idemhttp.Config)) *Harn
 
 // CompareAndSwap fails while StoreDown is set.
 func (h *Harness) CompareAndSwap(
-	ctx context.Context, k dedupe.Key, e store.Precondition, next store.Record,
+	ctx context.Context, k dedupe.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
 	if h.StoreDown.Load() {
 		return store.Record{}, ErrDown
 	}
-	return h.Store.CompareAndSwap(ctx, k, e, next)
+	return h.Store.CompareAndSwap(ctx, k, expect, next)
 }
 
 // Describe exposes only the underlying store's List capability. The others are not needed, because the middleware does

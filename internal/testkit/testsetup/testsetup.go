@@ -122,11 +122,11 @@ func ShortenTimeouts(cfg consumer.Config) consumer.Config {
 	return cfg
 }
 
-// ShortenLease returns a copy of l with a three-second lease and correspondingly short timeouts.
-func ShortenLease(l dedupe.Config) dedupe.Config {
-	l.Lease = 3 * time.Second
-	l.MaxClockSkew = 2 * time.Second
-	return dedupetest.WithEngineTimeouts(l, engine.Timeouts{
+// ShortenLease returns a copy of cfg with a three-second lease and correspondingly short timeouts.
+func ShortenLease(cfg dedupe.Config) dedupe.Config {
+	cfg.Lease = 3 * time.Second
+	cfg.MaxClockSkew = 2 * time.Second
+	return dedupetest.WithEngineTimeouts(cfg, engine.Timeouts{
 		LeaseSafetyMargin: 500 * time.Millisecond, OutcomeTimeout: 25 * time.Second, StopTimeout: 5 * time.Second,
 		UnknownBackoff: 500 * time.Millisecond, MaxUnknownBackoff: time.Second,
 		AttentionPollInterval: time.Second, LookupBackoff: time.Second, MaxLookupBackoff: 5 * time.Second,

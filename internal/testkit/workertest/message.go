@@ -116,7 +116,7 @@ type RecordingSender struct {
 }
 
 // Send implements [store.Sender].
-func (s *RecordingSender) Send(_ context.Context, d store.OutboxBatch) error {
+func (s *RecordingSender) Send(_ context.Context, batch store.OutboxBatch) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.Calls++
@@ -125,7 +125,7 @@ func (s *RecordingSender) Send(_ context.Context, d store.OutboxBatch) error {
 			return err
 		}
 	}
-	s.Sent = append(s.Sent, d)
+	s.Sent = append(s.Sent, batch)
 	return nil
 }
 
@@ -138,8 +138,8 @@ func (s *RecordingSender) SentBatches() []store.OutboxBatch {
 
 // SentIDs returns the ids of all sent messages, in order.
 func (s *RecordingSender) SentIDs() (ids []string) {
-	for _, d := range s.SentBatches() {
-		for _, m := range d.Messages {
+	for _, batch := range s.SentBatches() {
+		for _, m := range batch.Messages {
 			ids = append(ids, m.ID)
 		}
 	}

@@ -304,23 +304,24 @@ func (q *Queue) Describe() queue.Capabilities {
 }
 
 // Settle implements [queue.Source].
-func (q *Queue) Settle(_ context.Context, m *queue.Message, d queue.Settlement) (bool, error) {
-	switch d.Disposition {
+func (q *Queue) Settle(_ context.Context, m *queue.Message, settlement queue.Settlement) (bool, error) {
+	switch settlement.Disposition {
 	case queue.Acked:
 		return false, q.ack(m)
 	case queue.Nacked:
-		return false, q.Nack(m, d.Delay)
+		return false, q.Nack(m, settlement.Delay)
 	case queue.DeadLettered:
-		return false, q.deadLetter(m, d)
+		return false, q.deadLetter(m, settlement)
 	case queue.Abandoned: // The message is redelivered after its visibility timeout.
 	}
 	return false, nil
 }
 
-func (q *Queue) deadLetter(m *queue.Message, d queue.Settlement) error {
+func (q *Queue) deadLetter(m *queue.Message, settlement queue.Settlement) error {
 	return q.updateInFlight("dead-letter", m, q.Faults.DeadLetter, func(e *QueueEntry) {
-		q.Journal.Add("dead %s %s", m.ID, d.Reason)
-		q.deadLetters = append(q.deadLetters, DeadLetter{m.ID, string(m.Body), d, parseHistory(d.History)})
+		q.Journal.Add("dead %s %s", m.ID, settlement.Reason)
+		q.deadLetters = append(q.deadLetters,
+			DeadLetter{m.ID, string(m.Body), settlement, parseHistory(settlement.History)})
 		q.RemoveLocked(e)
 	})
 }
@@ -345,9 +346,9 @@ type MinimalSource struct{ queue.Source }
 func (MinimalSource) Describe() queue.Capabilities { return queue.Capabilities{} }
 
 // Settle implements [queue.Source].
-func (s MinimalSource) Settle(ctx context.Context, m *queue.Message, d queue.Settlement) (bool, error) {
-	if d.Disposition == queue.DeadLettered {
+func (s MinimalSource) Settle(ctx context.Context, m *queue.Message, settlement queue.Settlement) (bool, error) {
+	if settlement.Disposition == queue.DeadLettered {
 		return false, queue.ErrNoDeadLetterQueue
 	}
-	return s.Source.Settle(ctx, m, d)
+	return s.Source.Settle(ctx, m, settlement)
 }
