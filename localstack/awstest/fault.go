@@ -70,11 +70,11 @@ func Delay(operation string, before, after time.Duration) Fault {
 	return Fault{Operation: operation, delayBefore: before, delayAfter: after}
 }
 
-// FailEntries fails the entries at the given positions of an SQS batch call, without applying them. If sender is true,
-// the code is InvalidParameterValue. Otherwise it is InternalError, which may be retried. A call that is not a batch is
-// rejected with InvalidFault.
-func FailEntries(operation string, sender bool, positions ...int) Fault {
-	return Fault{Operation: operation, senderFault: sender, failedEntries: positions}
+// FailEntries fails the entries at the given positions of an SQS batch call, without applying them. If senderFault is
+// true, the code is InvalidParameterValue. Otherwise it is InternalError, which may be retried. A call that is not a
+// batch is rejected with InvalidFault.
+func FailEntries(operation string, senderFault bool, positions ...int) Fault {
+	return Fault{Operation: operation, senderFault: senderFault, failedEntries: positions}
 }
 
 // Once returns a copy of f that applies to only one call.
@@ -125,17 +125,17 @@ type faultInjector struct {
 func (fs *faultInjector) add(f Fault) (remove func()) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	p := &f
-	fs.active = append(fs.active, p)
+	added := &f
+	fs.active = append(fs.active, added)
 	return func() {
 		fs.mu.Lock()
 		defer fs.mu.Unlock()
-		fs.removeLocked(p)
+		fs.removeLocked(added)
 	}
 }
 
-func (fs *faultInjector) removeLocked(p *Fault) {
-	if i := slices.Index(fs.active, p); i >= 0 {
+func (fs *faultInjector) removeLocked(f *Fault) {
+	if i := slices.Index(fs.active, f); i >= 0 {
 		fs.active = slices.Delete(slices.Clone(fs.active), i, i+1) // Clone, since snapshots share the old slice.
 	}
 }

@@ -101,11 +101,11 @@ func checkBillingMode(mode string, units *throughput) error {
 	return units.check("")
 }
 
-func (u *throughput) check(member string) error {
-	if u == nil {
+func (t *throughput) check(member string) error {
+	if t == nil {
 		return nil
 	}
-	units := map[string]int64{"readCapacityUnits": u.ReadCapacityUnits, "writeCapacityUnits": u.WriteCapacityUnits}
+	units := map[string]int64{"readCapacityUnits": t.ReadCapacityUnits, "writeCapacityUnits": t.WriteCapacityUnits}
 	for name, n := range units {
 		if n < 1 {
 			return invalidValueError(fmt.Sprintf("'%d'", n), member+"provisionedThroughput."+name,
@@ -136,12 +136,12 @@ func (t *table) addIndex(in *globalIndexInput) error {
 	if err := in.checkThroughput(t.onDemand); err != nil {
 		return err
 	}
-	x := &globalSecondaryIndex{name: in.IndexName, keys: keys, projection: *in.Projection}
+	g := &globalSecondaryIndex{name: in.IndexName, keys: keys, projection: *in.Projection}
 	if in.ProvisionedThroughput != nil {
-		x.throughput = *in.ProvisionedThroughput
+		g.throughput = *in.ProvisionedThroughput
 	}
-	x.backfill(t)
-	t.indexes = append(t.indexes, x)
+	g.backfill(t)
+	t.indexes = append(t.indexes, g)
 	return nil
 }
 
@@ -161,8 +161,8 @@ func (in *globalIndexInput) checkThroughput(onDemand bool) error {
 // checkDefinitionsUsed rejects attribute definitions that no key uses.
 func (t *table) checkDefinitionsUsed() error {
 	unused := slices.ContainsFunc(t.definitions, func(d attributeDefinition) bool {
-		inIndex := slices.ContainsFunc(t.indexes, func(x *globalSecondaryIndex) bool {
-			return x.keys.has(d.AttributeName)
+		inIndex := slices.ContainsFunc(t.indexes, func(g *globalSecondaryIndex) bool {
+			return g.keys.has(d.AttributeName)
 		})
 		return !t.keys.has(d.AttributeName) && !inIndex
 	})
@@ -181,8 +181,8 @@ func (t *table) checkDefinitionsUsed() error {
 
 func (t *table) usedKeyAttributes() []keySchemaElement {
 	used := t.keys.elements()
-	for _, x := range t.indexes {
-		used = append(used, x.keys.elements()...)
+	for _, g := range t.indexes {
+		used = append(used, g.keys.elements()...)
 	}
 	return used
 }
@@ -239,7 +239,7 @@ func (s *Server) updateTable(in *updateTableInput) (any, error) {
 func mergeAttributeDefinitions(t *table, given []attributeDefinition) []attributeDefinition {
 	merged := slices.Clone(given)
 	for _, d := range t.definitions {
-		if !slices.ContainsFunc(given, func(g attributeDefinition) bool { return g.AttributeName == d.AttributeName }) {
+		if !slices.ContainsFunc(given, func(o attributeDefinition) bool { return o.AttributeName == d.AttributeName }) {
 			merged = append(merged, d)
 		}
 	}
@@ -305,12 +305,12 @@ func (t *table) describe(status string) tableDescription {
 	if status == "CREATING" || status == "DELETING" {
 		indexStatus = status
 	}
-	for _, x := range t.indexes {
+	for _, g := range t.indexes {
 		d.GlobalSecondaryIndexes = append(d.GlobalSecondaryIndexes, indexDescription{
-			IndexName: x.name, IndexArn: t.arn + "/index/" + x.name, IndexStatus: indexStatus,
-			KeySchema: x.keys.elements(), Projection: x.projection,
-			ProvisionedThroughput: throughputDescription{throughput: x.throughput},
-			IndexSizeBytes:        x.rows.bytes, ItemCount: x.rows.count,
+			IndexName: g.name, IndexArn: t.arn + "/index/" + g.name, IndexStatus: indexStatus,
+			KeySchema: g.keys.elements(), Projection: g.projection,
+			ProvisionedThroughput: throughputDescription{throughput: g.throughput},
+			IndexSizeBytes:        g.rows.bytes, ItemCount: g.rows.count,
 		})
 	}
 	return d

@@ -36,35 +36,35 @@ func (s *Server) batchWriteItem(in *batchWriteInput) (any, error) {
 		return nil, err
 	}
 	var writes []*validatedItemWrite
-	taken := map[itemRef]bool{}
+	seen := map[itemRef]bool{}
 	for _, name := range slices.Sorted(maps.Keys(in.RequestItems)) {
 		for _, r := range in.RequestItems[name] {
-			m, err := s.prepareBatchWrite(name, r)
+			w, err := s.prepareBatchWrite(name, r)
 			if err != nil {
 				return nil, err
 			}
-			at := itemRef{m.table, m.key}
-			if taken[at] {
+			ref := itemRef{w.table, w.key}
+			if seen[ref] {
 				return nil, validationError("Provided list of item keys contains duplicates")
 			}
-			taken[at] = true
-			writes = append(writes, m)
+			seen[ref] = true
+			writes = append(writes, w)
 		}
 	}
-	var all capacityMeters
-	for _, m := range writes {
-		old := m.table.rows.get(m.key)
-		item, err := m.itemAfterWrite(old)
+	var meters capacityMeters
+	for _, w := range writes {
+		old := w.table.rows.get(w.key)
+		item, err := w.itemAfterWrite(old)
 		if err != nil {
 			return nil, err
 		}
-		all.forTable(m.table).addWrite(old, item)
-		s.commitItemWrite(m, old, item)
+		meters.forTable(w.table).addWrite(old, item)
+		s.commitItemWrite(w, old, item)
 	}
-	all.addToUsage()
+	meters.addToUsage()
 	return &batchWriteOutput{
 		UnprocessedItems: map[string][]writeRequest{},
-		ConsumedCapacity: all.consumedCapacity(in.ReturnConsumedCapacity, false),
+		ConsumedCapacity: meters.consumedCapacity(in.ReturnConsumedCapacity, false),
 	}, nil
 }
 
@@ -111,9 +111,9 @@ func (s *Server) prepareBatchWrite(table string, r writeRequest) (*validatedItem
 		kind = kindDelete
 		in.Key = r.DeleteRequest.Key
 	}
-	m, err := s.parseAndValidateItemWrite(kind, in)
+	w, err := s.parseAndValidateItemWrite(kind, in)
 	if err != nil {
 		return nil, err
 	}
-	return m, m.resolveKey()
+	return w, w.resolveKey()
 }

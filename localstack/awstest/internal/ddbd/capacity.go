@@ -41,15 +41,15 @@ func newCapacityMeter(t *table) *capacityMeter {
 func capacityUnits(size, block int) float64 { return float64(max(1, (size+block-1)/block)) }
 
 // addRead bills a read of size bytes. An eventually consistent read costs half as much.
-func (cm *capacityMeter) addRead(size int, consistent bool, x *globalSecondaryIndex) {
+func (cm *capacityMeter) addRead(size int, consistent bool, g *globalSecondaryIndex) {
 	units := capacityUnits(size, readUnitBytes)
 	if !consistent {
 		units /= 2
 	}
-	if x == nil {
+	if g == nil {
 		cm.read += units
 	} else {
-		cm.indexRead[x.name] += units
+		cm.indexRead[g.name] += units
 	}
 }
 
@@ -57,9 +57,9 @@ func (cm *capacityMeter) addRead(size int, consistent bool, x *globalSecondaryIn
 // that the write adds, changes or deletes.
 func (cm *capacityMeter) addWrite(old, item attr.Item) {
 	cm.addTableWrite(old, item)
-	for _, x := range cm.table.indexes {
-		if units := x.writeUnits(cm.table, old, item); units > 0 {
-			cm.indexWrite[x.name] += units
+	for _, g := range cm.table.indexes {
+		if units := g.writeUnits(cm.table, old, item); units > 0 {
+			cm.indexWrite[g.name] += units
 		}
 	}
 }
@@ -154,14 +154,14 @@ func (cm *capacityMeter) consumedCapacity(mode string, transaction bool) *consum
 	if mode == "TOTAL" {
 		return out
 	}
-	own := split(cm.read, cm.write)
-	out.Table = &own
-	for _, x := range cm.table.indexes {
-		if read, write := cm.indexRead[x.name], cm.indexWrite[x.name]; read+write > 0 {
+	tableUnits := split(cm.read, cm.write)
+	out.Table = &tableUnits
+	for _, g := range cm.table.indexes {
+		if read, write := cm.indexRead[g.name], cm.indexWrite[g.name]; read+write > 0 {
 			if out.GlobalSecondaryIndexes == nil {
 				out.GlobalSecondaryIndexes = map[string]capacityUnitsOutput{}
 			}
-			out.GlobalSecondaryIndexes[x.name] = split(read, write)
+			out.GlobalSecondaryIndexes[g.name] = split(read, write)
 		}
 	}
 	return out
@@ -175,32 +175,32 @@ func checkReturnConsumedCapacity(mode string) error {
 type capacityMeters []*capacityMeter
 
 func (m *capacityMeters) forTable(t *table) *capacityMeter {
-	for _, one := range *m {
-		if one.table == t {
-			return one
+	for _, cm := range *m {
+		if cm.table == t {
+			return cm
 		}
 	}
-	one := newCapacityMeter(t)
-	*m = append(*m, one)
-	return one
+	cm := newCapacityMeter(t)
+	*m = append(*m, cm)
+	return cm
 }
 
 func (m capacityMeters) multiplyUnits(factor float64) {
-	for _, one := range m {
-		one.multiplyUnits(factor)
+	for _, cm := range m {
+		cm.multiplyUnits(factor)
 	}
 }
 
 func (m capacityMeters) addToUsage() {
-	for _, one := range m {
-		one.addToUsage()
+	for _, cm := range m {
+		cm.addToUsage()
 	}
 }
 
 func (m capacityMeters) consumedCapacity(mode string, transaction bool) []*consumedCapacity {
 	var out []*consumedCapacity
-	for _, one := range m {
-		if c := one.consumedCapacity(mode, transaction); c != nil {
+	for _, cm := range m {
+		if c := cm.consumedCapacity(mode, transaction); c != nil {
 			out = append(out, c)
 		}
 	}

@@ -30,13 +30,13 @@ func (s *Server) getItem(in *getItemInput) (any, error) {
 	if err := t.checkKey(in.Key); err != nil {
 		return nil, err
 	}
-	b := newCapacityMeter(t)
-	defer b.addToUsage()
+	cm := newCapacityMeter(t)
+	defer cm.addToUsage()
 	item := t.read(t.keys.rowKey(in.Key, ""), s.readLagFor(in.ConsistentRead))
-	b.addRead(item.BilledBytes(), in.ConsistentRead, nil)
+	cm.addRead(item.BilledBytes(), in.ConsistentRead, nil)
 	return &getItemOutput{
 		Item:             projection.Apply(item),
-		ConsumedCapacity: b.consumedCapacity(in.ReturnConsumedCapacity, false),
+		ConsumedCapacity: cm.consumedCapacity(in.ReturnConsumedCapacity, false),
 	}, nil
 }
 

@@ -90,11 +90,11 @@ type pageRowSelector struct {
 func (p pageRowSelector) readPage(seq iter.Seq[row]) (out queryOrScanOutput, items []attr.Item, size int) {
 	var last attr.Item
 	for r := range seq {
-		v := p.classify(r.key)
-		if v == rowStop {
+		action := p.classify(r.key)
+		if action == rowStop {
 			break
 		}
-		if v == rowSkip {
+		if action == rowSkip {
 			continue
 		}
 		full := out.ScannedCount > 0 && size+r.item.BilledBytes() > maxPageBytes
@@ -120,10 +120,10 @@ func (in *queryOrScanInput) buildOutput(
 	t *table, p pageRowSelector, projection *expr.Projection, seq iter.Seq[row],
 ) *queryOrScanOutput {
 	out, items, size := p.readPage(seq)
-	b := newCapacityMeter(t)
-	b.addRead(size, in.ConsistentRead, p.index)
-	b.addToUsage()
-	out.ConsumedCapacity = b.consumedCapacity(in.ReturnConsumedCapacity, false)
+	cm := newCapacityMeter(t)
+	cm.addRead(size, in.ConsistentRead, p.index)
+	cm.addToUsage()
+	out.ConsumedCapacity = cm.consumedCapacity(in.ReturnConsumedCapacity, false)
 	if in.Select == "COUNT" {
 		return &out
 	}
@@ -137,7 +137,7 @@ func (in *queryOrScanInput) buildOutput(
 
 // parseExpressions parses the key condition, filter and projection. keyCondition is nil for a Scan.
 func (in *queryOrScanInput) parseExpressions(
-	v tableOrIndexSnapshot, keyCondition *string,
+	view tableOrIndexSnapshot, keyCondition *string,
 ) (p pageExpressions, err error) {
 	expressions := []namedExpression{
 		{"ProjectionExpression", in.ProjectionExpression},
@@ -151,8 +151,8 @@ func (in *queryOrScanInput) parseExpressions(
 		return p, err
 	}
 	if keyCondition != nil {
-		sort := expr.KeyAttr{Name: v.keys.sort.name, Kind: v.keys.sort.kind}
-		hash := expr.KeyAttr{Name: v.keys.hash.name, Kind: v.keys.hash.kind}
+		sort := expr.KeyAttr{Name: view.keys.sort.name, Kind: view.keys.sort.kind}
+		hash := expr.KeyAttr{Name: view.keys.hash.name, Kind: view.keys.hash.kind}
 		p.key, err = params.ParseKeyCondition(*keyCondition, hash, sort)
 		if err != nil {
 			return p, err
@@ -173,7 +173,7 @@ func (in *queryOrScanInput) parseExpressions(
 	if err := params.CheckAllUsed(); err != nil {
 		return p, err
 	}
-	return p, v.checkProjection(p.projection)
+	return p, view.checkProjection(p.projection)
 }
 
 type pageExpressions struct {
@@ -208,20 +208,20 @@ func (s *Server) possiblyStaleView(in *queryOrScanInput) (*table, tableOrIndexSn
 	if in.IndexName == "" {
 		return t, tableOrIndexSnapshot{past, nil, t.keys, &past.rows}, nil
 	}
-	x := past.index(in.IndexName)
+	g := past.index(in.IndexName)
 	switch {
-	case x == nil:
+	case g == nil:
 		return nil, tableOrIndexSnapshot{},
 			validationError("The table does not have the specified index: %s", in.IndexName)
 	case in.ConsistentRead:
 		return nil, tableOrIndexSnapshot{},
 			validationError("Consistent reads are not supported on global secondary indexes")
-	case in.Select == "ALL_ATTRIBUTES" && x.projection.ProjectionType != projectAll:
+	case in.Select == "ALL_ATTRIBUTES" && g.projection.ProjectionType != projectAll:
 		return nil, tableOrIndexSnapshot{}, validationError("One or more parameter values were invalid: "+
 			"Select type ALL_ATTRIBUTES is not "+
-			"supported for global secondary index %s because its projection type is not ALL", x.name)
+			"supported for global secondary index %s because its projection type is not ALL", g.name)
 	}
-	return t, tableOrIndexSnapshot{past, x, x.keys, &x.rows}, nil
+	return t, tableOrIndexSnapshot{past, g, g.keys, &g.rows}, nil
 }
 
 // checkProjection rejects attributes that are not projected into the index, because a global secondary index cannot
@@ -232,8 +232,8 @@ func (s tableOrIndexSnapshot) checkProjection(p *expr.Projection) error {
 	}
 	var absent []string
 	for _, name := range p.Names() {
-		held := s.table.keys.has(name) || s.keys.has(name) || slices.Contains(s.index.projection.NonKeyAttributes, name)
-		if !held {
+		ok := s.table.keys.has(name) || s.keys.has(name) || slices.Contains(s.index.projection.NonKeyAttributes, name)
+		if !ok {
 			absent = append(absent, name)
 		}
 	}
@@ -247,18 +247,18 @@ func (s tableOrIndexSnapshot) checkProjection(p *expr.Projection) error {
 
 // exclusiveStartRowKey converts an ExclusiveStartKey to a row key. The row does not have to exist.
 func (s tableOrIndexSnapshot) exclusiveStartRowKey(key attr.Item) (rowKey, error) {
-	whole := s.table.keys.attrs()
+	keyAttrs := s.table.keys.attrs()
 	if s.index != nil {
 		for _, a := range s.keys.attrs() {
 			if !s.table.keys.has(a.name) {
-				whole = append(whole, a)
+				keyAttrs = append(keyAttrs, a)
 			}
 		}
 	}
-	if len(key) != len(whole) {
+	if len(key) != len(keyAttrs) {
 		return rowKey{}, invalidStartKeyError()
 	}
-	for _, a := range whole {
+	for _, a := range keyAttrs {
 		if key[a.name].Kind != a.kind {
 			return rowKey{}, invalidStartKeyError()
 		}

@@ -26,28 +26,28 @@ func (s *Server) query(in *queryInput) (any, error) {
 		return nil, validationError(
 			"Either the KeyConditions or KeyConditionExpression parameter must be specified in the request.")
 	}
-	t, v, err := s.possiblyStaleView(&in.queryOrScanInput)
+	t, view, err := s.possiblyStaleView(&in.queryOrScanInput)
 	if err != nil {
 		return nil, err
 	}
-	parsed, err := in.parseExpressions(v, in.KeyConditionExpression)
+	parsed, err := in.parseExpressions(view, in.KeyConditionExpression)
 	if err != nil {
 		return nil, err
 	}
 	for _, name := range expr.AttributeNames(parsed.filter) {
-		if v.keys.has(name) {
+		if view.keys.has(name) {
 			return nil, validationError(
 				"Filter Expression can only contain non-primary key attributes: Primary key attribute: %s", name)
 		}
 	}
 	q := queryKeyRange{key: parsed.key, forward: in.ScanIndexForward == nil || *in.ScanIndexForward}
-	if err := q.setExclusiveStartKey(v, in.ExclusiveStartKey); err != nil {
+	if err := q.setExclusiveStartKey(view, in.ExclusiveStartKey); err != nil {
 		return nil, err
 	}
 	p := pageRowSelector{
-		tableOrIndexSnapshot: v, limit: in.limit(), filter: parsed.filter, classify: q.rowClassifier(),
+		tableOrIndexSnapshot: view, limit: in.limit(), filter: parsed.filter, classify: q.rowClassifier(),
 	}
-	return in.buildOutput(t, p, parsed.projection, q.rows(v.rows)), nil
+	return in.buildOutput(t, p, parsed.projection, q.rows(view.rows)), nil
 }
 
 // queryKeyRange is the range of keys within one partition that a query reads.
@@ -57,11 +57,11 @@ type queryKeyRange struct {
 	exclusiveStart *rowKey
 }
 
-func (q *queryKeyRange) setExclusiveStartKey(v tableOrIndexSnapshot, start attr.Item) error {
+func (q *queryKeyRange) setExclusiveStartKey(view tableOrIndexSnapshot, start attr.Item) error {
 	if start == nil {
 		return nil
 	}
-	after, err := v.exclusiveStartRowKey(start)
+	after, err := view.exclusiveStartRowKey(start)
 	if err != nil {
 		return err
 	}
@@ -129,11 +129,11 @@ func (s *Server) scan(in *scanInput) (any, error) {
 	if err := in.checkSegments(); err != nil {
 		return nil, err
 	}
-	t, v, err := s.possiblyStaleView(&in.queryOrScanInput)
+	t, view, err := s.possiblyStaleView(&in.queryOrScanInput)
 	if err != nil {
 		return nil, err
 	}
-	parsed, err := in.parseExpressions(v, nil)
+	parsed, err := in.parseExpressions(view, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -145,7 +145,7 @@ func (s *Server) scan(in *scanInput) (any, error) {
 	start := rowKey{hash: hash}
 	var after *rowKey
 	if in.ExclusiveStartKey != nil {
-		if start, err = v.exclusiveStartRowKey(in.ExclusiveStartKey); err != nil {
+		if start, err = view.exclusiveStartRowKey(in.ExclusiveStartKey); err != nil {
 			return nil, err
 		}
 		if start.scanSegment(total) != segment {
@@ -154,18 +154,18 @@ func (s *Server) scan(in *scanInput) (any, error) {
 		}
 		after = &start
 	}
-	judge := func(k rowKey) rowAction {
-		switch at := k.scanSegment(total); {
-		case at > segment:
+	classify := func(k rowKey) rowAction {
+		switch rowSegment := k.scanSegment(total); {
+		case rowSegment > segment:
 			return rowStop
-		case at < segment || after != nil && k == *after:
+		case rowSegment < segment || after != nil && k == *after:
 			return rowSkip
 		default:
 			return rowTake
 		}
 	}
-	p := pageRowSelector{tableOrIndexSnapshot: v, limit: in.limit(), filter: parsed.filter, classify: judge}
-	return in.buildOutput(t, p, parsed.projection, v.rows.ascendFrom(start)), nil
+	p := pageRowSelector{tableOrIndexSnapshot: view, limit: in.limit(), filter: parsed.filter, classify: classify}
+	return in.buildOutput(t, p, parsed.projection, view.rows.ascendFrom(start)), nil
 }
 
 func (in *scanInput) checkSegments() error {

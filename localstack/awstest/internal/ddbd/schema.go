@@ -92,15 +92,15 @@ func newKeySchema(elements []keySchemaElement, definitions []attributeDefinition
 		return k, validationError("Both the Hash Key and the Range Key element in the KeySchema have the same name")
 	}
 	for i, target := range []*keyAttr{&k.hash, &k.sort}[:len(elements)] {
-		d := slices.IndexFunc(definitions, func(d attributeDefinition) bool {
+		j := slices.IndexFunc(definitions, func(d attributeDefinition) bool {
 			return d.AttributeName == elements[i].AttributeName
 		})
-		if d < 0 {
+		if j < 0 {
 			return k, validationError("One or more parameter values were invalid: "+
 				"Some index key attributes are not defined in AttributeDefinitions. "+
 				"Keys: %s, AttributeDefinitions: %s", keyNames(elements), definitionNames(definitions))
 		}
-		*target = keyAttr{elements[i].AttributeName, attr.ParseKind(definitions[d].AttributeType)}
+		*target = keyAttr{elements[i].AttributeName, attr.ParseKind(definitions[j].AttributeType)}
 	}
 	return k, nil
 }

@@ -165,28 +165,28 @@ type namedExpression struct {
 
 // validatedPlaceholders returns the request's placeholders after checking that it has an expression that can use them.
 func (p expressionPlaceholders) validatedPlaceholders(expressions ...namedExpression) (*expr.Placeholders, error) {
-	given, withValues := false, []string{}
+	given, absent := false, []string{}
 	for _, e := range expressions {
 		given = given || e.text != nil
 		if e.name == "ProjectionExpression" {
 			continue
 		}
 		if e.text != nil {
-			withValues = nil
-		} else if withValues != nil {
-			withValues = append(withValues, e.name)
+			absent = nil
+		} else if absent != nil {
+			absent = append(absent, e.name)
 		}
 	}
 	if p.ExpressionAttributeNames != nil && !given {
 		return nil, validationError("ExpressionAttributeNames can only be specified when using expressions")
 	}
-	if p.ExpressionAttributeValues != nil && withValues != nil {
+	if p.ExpressionAttributeValues != nil && absent != nil {
 		verb := " is null"
-		if len(withValues) > 1 {
+		if len(absent) > 1 {
 			verb = " are null"
 		}
 		return nil, validationError("ExpressionAttributeValues can only be specified when using expressions: %s%s",
-			strings.Join(withValues, " and "), verb)
+			strings.Join(absent, " and "), verb)
 	}
 	return expr.NewPlaceholders(p.ExpressionAttributeNames, p.ExpressionAttributeValues)
 }

@@ -103,7 +103,7 @@ func tableName(nameOrARN string) string {
 }
 
 func (t *table) index(name string) *globalSecondaryIndex {
-	i := slices.IndexFunc(t.indexes, func(x *globalSecondaryIndex) bool { return x.name == name })
+	i := slices.IndexFunc(t.indexes, func(g *globalSecondaryIndex) bool { return g.name == name })
 	if i < 0 {
 		return nil
 	}
@@ -155,8 +155,8 @@ func encodePrimaryKey(k rowKey) string {
 // putOrDeleteItem replaces the item under k in the table and all its indexes, or deletes it if item is nil.
 func (t *table) putOrDeleteItem(k rowKey, old, item attr.Item) {
 	t.rows.put(k, item)
-	for _, x := range t.indexes {
-		x.replace(t, old, item)
+	for _, g := range t.indexes {
+		g.replace(t, old, item)
 	}
 }
 
@@ -251,8 +251,8 @@ func (t *table) checkItem(item attr.Item) error {
 // checkIndexKeys rejects values that an index could not hold. An absent attribute is fine: the item then stays out of
 // the index. A value that is unchanged from old is fine too, because it may predate the index.
 func (t *table) checkIndexKeys(old, item attr.Item) error {
-	for _, x := range t.indexes {
-		for i, a := range x.keys.attrs() {
+	for _, g := range t.indexes {
+		for i, a := range g.keys.attrs() {
 			v, ok := item[a.name]
 			switch {
 			case !ok || v.Equal(old[a.name]):
@@ -260,12 +260,12 @@ func (t *table) checkIndexKeys(old, item attr.Item) error {
 			case v.Kind != a.kind:
 				return validationError("One or more parameter values were invalid: "+
 					"Type mismatch for Index Key %s Expected: %s Actual: %s IndexName: %s",
-					a.name, a.kind, v.Kind, x.name)
+					a.name, a.kind, v.Kind, g.name)
 			case isEmptyKey(v):
 				return validationError("One or more parameter values are not valid. "+
 					"A value specified for a secondary index key is not supported. "+
 					"The AttributeValue for a key attribute cannot contain an empty %s value. "+
-					"IndexName: %s, IndexKey: %s", kindName(v.Kind), x.name, a.name)
+					"IndexName: %s, IndexKey: %s", kindName(v.Kind), g.name, a.name)
 			}
 			if err := checkKeySize(v, i == 0); err != nil {
 				return err
@@ -289,19 +289,19 @@ func (t *table) saveOldItemForStaleReads(k rowKey, old attr.Item, lag time.Durat
 		return
 	}
 	now := time.Now()
-	keep := 0
-	for keep < len(t.undoLog) && now.Sub(t.undoLog[keep].at) > lag {
-		keep++
+	expired := 0
+	for expired < len(t.undoLog) && now.Sub(t.undoLog[expired].at) > lag {
+		expired++
 	}
-	t.undoLog = append(t.undoLog[keep:], staleReadUndoEntry{now, k, old})
+	t.undoLog = append(t.undoLog[expired:], staleReadUndoEntry{now, k, old})
 }
 
 // staleItem returns the item under k as it was at the current time minus lag.
 func (t *table) staleItem(k rowKey, lag time.Duration) attr.Item {
 	since := time.Now().Add(-lag)
-	for _, c := range t.undoLog {
-		if c.at.After(since) && c.key == k {
-			return c.old
+	for _, e := range t.undoLog {
+		if e.at.After(since) && e.key == k {
+			return e.old
 		}
 	}
 	return t.rows.get(k)
@@ -326,8 +326,8 @@ func (t *table) staleCopy(lag time.Duration) *table {
 		past.rows.put(t.undoLog[i].key, t.undoLog[i].old)
 	}
 	past.indexes = make([]*globalSecondaryIndex, len(t.indexes))
-	for i, x := range t.indexes {
-		copied := &globalSecondaryIndex{name: x.name, keys: x.keys, projection: x.projection}
+	for i, g := range t.indexes {
+		copied := &globalSecondaryIndex{name: g.name, keys: g.keys, projection: g.projection}
 		copied.backfill(&past)
 		past.indexes[i] = copied
 	}

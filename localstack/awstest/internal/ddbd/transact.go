@@ -60,18 +60,18 @@ func (s *Server) transactWriteItems(in *transactWriteInput) (any, error) {
 		return nil, err
 	}
 	reasons := tx.evaluate()
-	bills := tx.meterCapacity()
-	bills.addToUsage()
+	meters := tx.meterCapacity()
+	meters.addToUsage()
 	if err := transactionCanceledError(reasons); err != nil {
 		return nil, err
 	}
-	for _, step := range tx.ops {
-		if step.kind != kindCheck {
-			s.commitItemWrite(step.validatedItemWrite, step.old, step.item)
+	for _, op := range tx.ops {
+		if op.kind != kindCheck {
+			s.commitItemWrite(op.validatedItemWrite, op.old, op.item)
 		}
 	}
 	s.rememberTransactionToken(in, tx)
-	return &transactOutput{ConsumedCapacity: bills.consumedCapacity(in.ReturnConsumedCapacity, true)}, nil
+	return &transactOutput{ConsumedCapacity: meters.consumedCapacity(in.ReturnConsumedCapacity, true)}, nil
 }
 
 func checkTransactCount(n int) error {
@@ -100,42 +100,42 @@ type transactOp struct {
 func (s *Server) prepareTransaction(in *transactWriteInput) (*transaction, error) {
 	tx := &transaction{}
 	payload := 0
-	taken := map[itemRef]bool{}
+	seen := map[itemRef]bool{}
 	for i, item := range in.TransactItems {
-		kind, w, err := item.operation()
+		kind, input, err := item.operation()
 		if err != nil {
 			return nil, err
 		}
-		if kind == kindCheck && w.ConditionExpression == nil {
+		if kind == kindCheck && input.ConditionExpression == nil {
 			return nil, missingMemberError(fmt.Sprintf("transactItems.%d.member.conditionCheck.conditionExpression",
 				i+1))
 		}
-		if kind == kindUpdate && w.UpdateExpression == nil {
+		if kind == kindUpdate && input.UpdateExpression == nil {
 			return nil, missingMemberError(fmt.Sprintf("transactItems.%d.member.update.updateExpression", i+1))
 		}
 		// The limit applies to the size of the request, not of the stored items, so a transaction can delete items that
 		// together exceed it.
-		payload += w.size()
+		payload += input.size()
 		if payload > maxTransactBytes {
 			return nil, validationError("Transaction payload size cannot exceed %d bytes", maxTransactBytes)
 		}
-		m, err := s.parseAndValidateItemWrite(kind, w)
+		w, err := s.parseAndValidateItemWrite(kind, input)
 		if err != nil {
 			return nil, err
 		}
-		if err := m.checkRequest(); err != nil {
+		if err := w.checkRequest(); err != nil {
 			return nil, err
 		}
-		st := &transactOp{validatedItemWrite: m, keyErr: m.resolveKey()}
-		tx.ops = append(tx.ops, st)
-		if st.keyErr != nil {
+		op := &transactOp{validatedItemWrite: w, keyErr: w.resolveKey()}
+		tx.ops = append(tx.ops, op)
+		if op.keyErr != nil {
 			continue
 		}
-		at := itemRef{m.table, m.key}
-		if taken[at] {
+		ref := itemRef{w.table, w.key}
+		if seen[ref] {
 			return nil, validationError("Transaction request cannot include multiple operations on one item")
 		}
-		taken[at] = true
+		seen[ref] = true
 	}
 	return tx, nil
 }
@@ -148,34 +148,34 @@ func (tx *transaction) evaluate() []cancellationReason {
 	for i := range reasons {
 		reasons[i].Code = "None"
 	}
-	for i, st := range tx.ops {
-		if st.keyErr != nil {
-			reasons[i] = cancellationReason{Code: "ValidationError", Message: wireError(st.keyErr).Message}
+	for i, op := range tx.ops {
+		if op.keyErr != nil {
+			reasons[i] = cancellationReason{Code: "ValidationError", Message: wireError(op.keyErr).Message}
 			return reasons
 		}
 	}
-	for i, st := range tx.ops {
-		reasons[i] = st.evaluate()
+	for i, op := range tx.ops {
+		reasons[i] = op.evaluate()
 	}
 	return reasons
 }
 
-func (st *transactOp) evaluate() cancellationReason {
-	st.old = st.table.rows.get(st.key)
-	if !st.conditionHolds(st.old) {
-		st.conditionFailed = true
+func (op *transactOp) evaluate() cancellationReason {
+	op.old = op.table.rows.get(op.key)
+	if !op.conditionHolds(op.old) {
+		op.conditionFailed = true
 		c := cancellationReason{Code: "ConditionalCheckFailed", Message: conditionMessage}
-		if st.returnOld {
-			c.Item = st.old
+		if op.returnOld {
+			c.Item = op.old
 		}
 		return c
 	}
-	item, err := st.itemAfterWrite(st.old)
+	item, err := op.itemAfterWrite(op.old)
 	if err != nil {
-		st.conditionFailed = true
+		op.conditionFailed = true
 		return cancellationReason{Code: "ValidationError", Message: wireError(err).Message}
 	}
-	st.item = item
+	op.item = item
 	return cancellationReason{Code: "None"}
 }
 
@@ -200,20 +200,20 @@ func transactionCanceledError(reasons []cancellationReason) error {
 // one because both go through the prepare phase. A transaction that is canceled before evaluation because of an invalid
 // key or item is free.
 func (tx *transaction) meterCapacity() capacityMeters {
-	var all capacityMeters
-	for _, st := range tx.ops {
-		if st.keyErr != nil {
+	var meters capacityMeters
+	for _, op := range tx.ops {
+		if op.keyErr != nil {
 			return nil
 		}
-		b := all.forTable(st.table)
-		if st.conditionFailed {
-			b.addFailedWrite(st.validatedItemWrite, st.old)
+		cm := meters.forTable(op.table)
+		if op.conditionFailed {
+			cm.addFailedWrite(op.validatedItemWrite, op.old)
 		} else {
-			b.addWrite(st.old, st.item)
+			cm.addWrite(op.old, op.item)
 		}
 	}
-	all.multiplyUnits(transactCostFactor)
-	return all
+	meters.multiplyUnits(transactCostFactor)
+	return meters
 }
 
 // size returns the number of bytes that the item, key and expression values contribute to the transaction's payload.
@@ -244,12 +244,12 @@ func (in *transactWriteInput) UnmarshalJSON(b []byte) error {
 	}
 	dec := json.NewDecoder(bytes.NewReader(b))
 	dec.UseNumber()
-	var all map[string]any
-	if err := dec.Decode(&all); err != nil {
+	var fields map[string]any
+	if err := dec.Decode(&fields); err != nil {
 		return err
 	}
-	delete(all, "ClientRequestToken")
-	canonical, err := json.Marshal(all)
+	delete(fields, "ClientRequestToken")
+	canonical, err := json.Marshal(fields)
 	in.digest = sha256.Sum256(canonical)
 	return err
 }
@@ -300,32 +300,32 @@ type itemRef struct {
 // reused.
 func (s *Server) replayTransaction(in *transactWriteInput) (any, error) {
 	s.tokens.evictExpired(time.Now())
-	r, ok := s.tokens.byToken[in.ClientRequestToken]
+	entry, ok := s.tokens.byToken[in.ClientRequestToken]
 	if !ok || in.ClientRequestToken == "" {
 		return nil, nil
 	}
-	if r.digest != in.digest {
+	if entry.digest != in.digest {
 		return nil, apiError(codeTokenMismatch, "The provided request parameters do not match the parameters of the "+
 			"previous request with the same client token")
 	}
 	// DynamoDB handles a repeated request by reading the items, so it bills read capacity.
-	var all capacityMeters
-	for _, p := range r.items {
-		all.forTable(p.table).addRead(p.table.rows.get(p.key).BilledBytes(), true, nil)
+	var meters capacityMeters
+	for _, ref := range entry.items {
+		meters.forTable(ref.table).addRead(ref.table.rows.get(ref.key).BilledBytes(), true, nil)
 	}
-	all.multiplyUnits(transactCostFactor)
-	all.addToUsage()
-	return &transactOutput{ConsumedCapacity: all.consumedCapacity(in.ReturnConsumedCapacity, true)}, nil
+	meters.multiplyUnits(transactCostFactor)
+	meters.addToUsage()
+	return &transactOutput{ConsumedCapacity: meters.consumedCapacity(in.ReturnConsumedCapacity, true)}, nil
 }
 
 func (s *Server) rememberTransactionToken(in *transactWriteInput, tx *transaction) {
 	if in.ClientRequestToken == "" {
 		return
 	}
-	r := transactionTokenEntry{digest: in.digest, expires: time.Now().Add(tokenWindow)}
-	for _, st := range tx.ops {
-		r.items = append(r.items, itemRef{st.table, st.key})
+	entry := transactionTokenEntry{digest: in.digest, expires: time.Now().Add(tokenWindow)}
+	for _, op := range tx.ops {
+		entry.items = append(entry.items, itemRef{op.table, op.key})
 	}
-	s.tokens.byToken[in.ClientRequestToken] = r
+	s.tokens.byToken[in.ClientRequestToken] = entry
 	s.tokens.order = append(s.tokens.order, in.ClientRequestToken)
 }

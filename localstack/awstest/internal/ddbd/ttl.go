@@ -96,6 +96,6 @@ func (s *Server) DeleteExpired(now time.Time) int {
 
 func (t *table) isItemExpired(item attr.Item, now time.Time) bool {
 	v := item[t.ttlAttribute]
-	at, ok := v.Num.Int64()
-	return v.Kind == attr.KindN && ok && at < now.Unix() && at > now.Add(-maxTTLAge).Unix()
+	expiry, ok := v.Num.Int64()
+	return v.Kind == attr.KindN && ok && expiry < now.Unix() && expiry > now.Add(-maxTTLAge).Unix()
 }

@@ -47,50 +47,50 @@ func checkReturnNoneOrAllOld(mode string) error {
 }
 
 func (s *Server) writeSingleItem(kind itemWriteKind, in *writeInput) (any, error) {
-	m, err := s.parseAndValidateItemWrite(kind, in)
+	w, err := s.parseAndValidateItemWrite(kind, in)
 	if err != nil {
 		return nil, err
 	}
-	if err := m.resolveKey(); err != nil {
+	if err := w.resolveKey(); err != nil {
 		return nil, err
 	}
-	old := m.table.rows.get(m.key)
-	b := newCapacityMeter(m.table)
-	defer b.addToUsage()
-	if !m.conditionHolds(old) {
-		b.addFailedWrite(m, old)
-		return nil, conditionFailedError(m, old)
+	old := w.table.rows.get(w.key)
+	cm := newCapacityMeter(w.table)
+	defer cm.addToUsage()
+	if !w.conditionHolds(old) {
+		cm.addFailedWrite(w, old)
+		return nil, conditionFailedError(w, old)
 	}
-	item, err := m.itemAfterWrite(old)
+	item, err := w.itemAfterWrite(old)
 	if err != nil {
 		return nil, err
 	}
-	b.addWrite(old, item)
-	s.commitItemWrite(m, old, item)
+	cm.addWrite(old, item)
+	s.commitItemWrite(w, old, item)
 	return &writeOutput{
-		Attributes:       selectReturnValues(in.ReturnValues, m.update, old, item),
-		ConsumedCapacity: b.consumedCapacity(in.ReturnConsumedCapacity, false),
+		Attributes:       selectReturnValues(in.ReturnValues, w.update, old, item),
+		ConsumedCapacity: cm.consumedCapacity(in.ReturnConsumedCapacity, false),
 	}, nil
 }
 
-func (s *Server) commitItemWrite(m *validatedItemWrite, old, item attr.Item) {
-	m.table.saveOldItemForStaleReads(m.key, old, s.readLag)
-	m.table.putOrDeleteItem(m.key, old, item)
+func (s *Server) commitItemWrite(w *validatedItemWrite, old, item attr.Item) {
+	w.table.saveOldItemForStaleReads(w.key, old, s.readLag)
+	w.table.putOrDeleteItem(w.key, old, item)
 }
 
 // addFailedWrite bills a write whose condition failed. The cost is based on the stored item or the item that would have
 // been written, whichever is larger. Indexes are not billed.
-func (cm *capacityMeter) addFailedWrite(m *validatedItemWrite, old attr.Item) {
-	wanted, err := m.itemAfterWrite(old)
+func (cm *capacityMeter) addFailedWrite(w *validatedItemWrite, old attr.Item) {
+	wanted, err := w.itemAfterWrite(old)
 	if err != nil {
 		wanted = nil
 	}
 	cm.addTableWrite(old, wanted)
 }
 
-func conditionFailedError(m *validatedItemWrite, old attr.Item) *wire.Error {
+func conditionFailedError(w *validatedItemWrite, old attr.Item) *wire.Error {
 	e := apiError(codeConditional, conditionMessage)
-	if m.returnOld && old != nil {
+	if w.returnOld && old != nil {
 		e.Fields = map[string]any{"Item": old}
 	}
 	return e
@@ -160,9 +160,9 @@ func (s *Server) parseAndValidateItemWrite(kind itemWriteKind, in *writeInput) (
 	if err := in.check(kind); err != nil {
 		return nil, err
 	}
-	m := &validatedItemWrite{kind: kind, item: in.Key, returnOld: in.ReturnValuesOnConditionCheckFailure == "ALL_OLD"}
+	w := &validatedItemWrite{kind: kind, item: in.Key, returnOld: in.ReturnValuesOnConditionCheckFailure == "ALL_OLD"}
 	if kind == kindPut {
-		m.item = in.Item
+		w.item = in.Item
 	}
 	expressions := []namedExpression{{"ConditionExpression", in.ConditionExpression}}
 	if kind == kindUpdate {
@@ -173,13 +173,13 @@ func (s *Server) parseAndValidateItemWrite(kind itemWriteKind, in *writeInput) (
 		return nil, err
 	}
 	if in.UpdateExpression != nil && kind == kindUpdate {
-		m.update, err = params.ParseUpdate(*in.UpdateExpression)
+		w.update, err = params.ParseUpdate(*in.UpdateExpression)
 		if err != nil {
 			return nil, err
 		}
 	}
 	if in.ConditionExpression != nil {
-		m.cond, err = params.ParseCondition("ConditionExpression", *in.ConditionExpression)
+		w.cond, err = params.ParseCondition("ConditionExpression", *in.ConditionExpression)
 		if err != nil {
 			return nil, err
 		}
@@ -187,8 +187,8 @@ func (s *Server) parseAndValidateItemWrite(kind itemWriteKind, in *writeInput) (
 	if err := params.CheckAllUsed(); err != nil {
 		return nil, err
 	}
-	m.table, err = s.findTable(in.TableName)
-	return m, err
+	w.table, err = s.findTable(in.TableName)
+	return w, err
 }
 
 func (in *writeInput) check(kind itemWriteKind) error {

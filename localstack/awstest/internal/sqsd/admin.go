@@ -32,9 +32,9 @@ const fifoSuffix = ".fifo"
 // checkFIFOName validates the queue name and reports whether the request is for a FIFO queue. The name must end in
 // .fifo if and only if the FifoQueue attribute is true.
 func (in createQueueInput) checkFIFOName() (fifo bool, apiErr *wire.Error) {
-	name, suffix := strings.CutSuffix(in.QueueName, fifoSuffix)
+	name, hasSuffix := strings.CutSuffix(in.QueueName, fifoSuffix)
 	switch v, given := in.Attributes["FifoQueue"]; {
-	case v == "true" && (!suffix || !isValidName(name, maxNameLength-len(fifoSuffix))):
+	case v == "true" && (!hasSuffix || !isValidName(name, maxNameLength-len(fifoSuffix))):
 		return false, apiError("InvalidParameterValue", "The name of a FIFO queue can only include alphanumeric "+
 			"characters, hyphens, or underscores, must end with .fifo suffix and be 1 to 80 in length.")
 	case v == "true":
@@ -206,8 +206,8 @@ func passThroughSettings() []string {
 
 func defaultAttributes(fifo bool) map[string]string {
 	out := map[string]string{"SqsManagedSseEnabled": "true"}
-	for name, b := range numericAttributeRanges() {
-		out[name] = strconv.Itoa(b.def)
+	for name, r := range numericAttributeRanges() {
+		out[name] = strconv.Itoa(r.def)
 	}
 	if fifo {
 		for name, choices := range fifoAttributeAllowedValues() {
@@ -241,9 +241,9 @@ func (s *Server) applyAttributes(q *queue, attributes map[string]string) *wire.E
 
 // normalizeAttribute validates an attribute value and returns the canonical form in which it is stored and compared.
 func (s *Server) normalizeAttribute(q *queue, name, v string) (string, *wire.Error) {
-	if b, ok := numericAttributeRanges()[name]; ok {
+	if r, ok := numericAttributeRanges()[name]; ok {
 		n, err := strconv.Atoi(v)
-		if err != nil || n < b.low || n > b.high {
+		if err != nil || n < r.low || n > r.high {
 			return "", apiError("InvalidAttributeValue", "Invalid value for the parameter %s.", name)
 		}
 		return strconv.Itoa(n), nil

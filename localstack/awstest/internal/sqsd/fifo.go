@@ -87,9 +87,9 @@ func (c *fifoDedupCache) add(key string, m *message, now time.Time) {
 	if c.byKey == nil {
 		c.byKey = map[string]dedupCacheEntry{}
 	}
-	rec := dedupCacheEntry{key, m, now}
-	c.byKey[key] = rec
-	c.order = append(c.order, rec)
+	entry := dedupCacheEntry{key, m, now}
+	c.byKey[key] = entry
+	c.order = append(c.order, entry)
 }
 
 func (c *fifoDedupCache) evictExpired(now time.Time) {
@@ -141,11 +141,11 @@ func (q *queue) replayReceiveAttempt(p *longPoll, now time.Time) []*message {
 		return nil
 	}
 	var got []*message
-	for _, t := range a.messages {
-		if q.byID[t.m.id] != t.m || !t.m.inFlight || t.m.handle != t.handle || !t.m.visibleAt.Equal(t.visibleAt) {
+	for _, r := range a.messages {
+		if q.byID[r.m.id] != r.m || !r.m.inFlight || r.m.handle != r.handle || !r.m.visibleAt.Equal(r.visibleAt) {
 			return nil
 		}
-		got = append(got, t.m)
+		got = append(got, r.m)
 	}
 	for i, m := range got {
 		m.visibleAt = now.Add(p.visibility)

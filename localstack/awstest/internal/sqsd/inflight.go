@@ -35,16 +35,16 @@ func (q *queue) messageByHandle(handle string, now time.Time) (m *message, apiEr
 // always keeps the message, because that is the harder case for a client. A FIFO queue rejects both expired and older
 // handles.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_DeleteMessage.html
-func (q *queue) deleteByHandle(e receiptHandleInput, now time.Time) *wire.Error {
-	m, err := q.messageByHandle(e.ReceiptHandle, now)
+func (q *queue) deleteByHandle(in receiptHandleInput, now time.Time) *wire.Error {
+	m, err := q.messageByHandle(in.ReceiptHandle, now)
 	if err != nil || m == nil {
 		return err // deleting twice succeeds
 	}
-	last := m.handle == e.ReceiptHandle
-	if q.fifo && (!last || !m.inFlight) {
-		return expiredHandleError(e)
+	isLatest := m.handle == in.ReceiptHandle
+	if q.fifo && (!isLatest || !m.inFlight) {
+		return expiredHandleError(in)
 	}
-	if last {
+	if isLatest {
 		q.remove(m)
 	}
 	return nil
@@ -52,12 +52,12 @@ func (q *queue) deleteByHandle(e receiptHandleInput, now time.Time) *wire.Error 
 
 // expiredHandleError returns the error for an expired receipt handle. SQS uses a different error code in batch
 // responses.
-func expiredHandleError(e receiptHandleInput) *wire.Error {
+func expiredHandleError(in receiptHandleInput) *wire.Error {
 	const reason = "The receipt handle has expired."
-	if e.ID != "" {
+	if in.ID != "" {
 		return apiError("ReceiptHandleIsInvalid", reason)
 	}
-	return invalidValueError(e.ReceiptHandle, "ReceiptHandle", reason)
+	return invalidValueError(in.ReceiptHandle, "ReceiptHandle", reason)
 }
 
 // maxVisibility is how long a message can stay hidden after one receive.
@@ -67,8 +67,8 @@ const maxVisibility = maxVisibilitySeconds * time.Second
 // changeVisibility sets a message's visibility timeout. Tests against real SQS show that a standard queue honors an
 // expired receipt handle, even after a redelivery. We know of no such test for FIFO queues, so the emulator's FIFO
 // queues reject expired handles, as they do for deletes.
-func (q *queue) changeVisibility(e receiptHandleInput, now time.Time) *wire.Error {
-	timeout, handle := e.VisibilityTimeout, e.ReceiptHandle
+func (q *queue) changeVisibility(in receiptHandleInput, now time.Time) *wire.Error {
+	timeout, handle := in.VisibilityTimeout, in.ReceiptHandle
 	if timeout == nil {
 		return missingParameterError("VisibilityTimeout")
 	}
@@ -117,12 +117,12 @@ func (h apiHandler) changeVisibilityBatch(in batchInput[receiptHandleInput]) (an
 	return h.runReceiptHandleBatch(in, changeVisibilityEntry)
 }
 
-func deleteBatchEntry(q *queue, e receiptHandleInput) *wire.Error {
-	return q.deleteByHandle(e, time.Now())
+func deleteBatchEntry(q *queue, in receiptHandleInput) *wire.Error {
+	return q.deleteByHandle(in, time.Now())
 }
 
-func changeVisibilityEntry(q *queue, e receiptHandleInput) *wire.Error {
-	return q.changeVisibility(e, time.Now())
+func changeVisibilityEntry(q *queue, in receiptHandleInput) *wire.Error {
+	return q.changeVisibility(in, time.Now())
 }
 
 func (h apiHandler) runReceiptHandleOp(

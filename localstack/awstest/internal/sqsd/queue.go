@@ -152,11 +152,11 @@ func (q *queue) liveMessages(now time.Time) []*message {
 	q.makeDueMessagesVisible(now)
 	list := slices.SortedFunc(maps.Values(q.byID), func(a, b *message) int { return cmp.Compare(a.seq, b.seq) })
 	return slices.DeleteFunc(list, func(m *message) bool {
-		old := q.isExpired(m, now)
-		if old {
+		expired := q.isExpired(m, now)
+		if expired {
 			q.remove(m)
 		}
-		return old
+		return expired
 	})
 }
 

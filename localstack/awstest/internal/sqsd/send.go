@@ -270,17 +270,17 @@ func checkAttribute(name string, a messageAttribute) *wire.Error {
 // isNumber reports whether s is a decimal number with at most 38 digits and an optional exponent from -128 to 126.
 func isNumber(s string) bool {
 	var digits, exponent int
-	exact := s
+	mantissa := s
 	if i := strings.IndexAny(s, "eE"); i >= 0 {
 		n, err := strconv.Atoi(s[i+1:])
 		if err != nil {
 			return false
 		}
-		exact = s[:i]
+		mantissa = s[:i]
 		exponent = n
 	}
 	point, started := false, false
-	unsigned := strings.TrimLeft(exact, "+-")
+	unsigned := strings.TrimLeft(mantissa, "+-")
 	for _, r := range unsigned {
 		switch {
 		case r == '.' && !point:
@@ -292,7 +292,7 @@ func isNumber(s string) bool {
 			started = true
 		}
 	}
-	return len(exact)-len(unsigned) <= 1 && strings.ContainsAny(exact, "0123456789") &&
+	return len(mantissa)-len(unsigned) <= 1 && strings.ContainsAny(mantissa, "0123456789") &&
 		digits <= 38 && exponent >= -128 && exponent <= 126
 }
 

@@ -72,9 +72,9 @@ func (v *Value) readMap(b []byte, depth int) error {
 		return err
 	}
 	v.Map = make(Item, len(raw))
-	for name, one := range raw {
+	for name, elem := range raw {
 		var e Value
-		if err := e.decodeAtDepth(one, depth); err != nil {
+		if err := e.decodeAtDepth(elem, depth); err != nil {
 			return err
 		}
 		v.Map[name] = e
@@ -132,11 +132,11 @@ func decodeBytes(raw []byte) (string, error) {
 }
 
 func decodeNull(raw []byte) error {
-	var yes bool
-	if err := json.Unmarshal(raw, &yes); err != nil {
+	var isNull bool
+	if err := json.Unmarshal(raw, &isNull); err != nil {
 		return err
 	}
-	if !yes {
+	if !isNull {
 		return errorf(
 			"One or more parameter values were invalid: Null attribute value types must have the value of true")
 	}

@@ -290,9 +290,9 @@ func (b Between) Eval(item attr.Item) bool {
 }
 
 // Eval implements [Condition].
-func (c In) Eval(item attr.Item) bool {
-	x := evalOperand(c.X, item)
-	for _, o := range c.List {
+func (in In) Eval(item attr.Item) bool {
+	x := evalOperand(in.X, item)
+	for _, o := range in.List {
 		if x.Exists() && x.Equal(evalOperand(o, item)) {
 			return true
 		}
@@ -321,8 +321,8 @@ func (c ConditionFunction) Eval(item attr.Item) bool {
 }
 
 func beginsWith(x, y attr.Value) bool {
-	text := x.Kind == attr.KindS || x.Kind == attr.KindB
-	return text && x.Kind == y.Kind && len(x.Str) >= len(y.Str) && x.Str[:len(y.Str)] == y.Str
+	isText := x.Kind == attr.KindS || x.Kind == attr.KindB
+	return isText && x.Kind == y.Kind && len(x.Str) >= len(y.Str) && x.Str[:len(y.Str)] == y.Str
 }
 
 // evalOperand evaluates an operand that cannot fail, such as a literal or any other operand of a condition.

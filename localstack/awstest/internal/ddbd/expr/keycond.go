@@ -184,7 +184,7 @@ func flipOperator(op string) string {
 func appendKeyComparison(terms []keyComparison, op string, key Operand, values ...Operand) ([]keyComparison, error) {
 	path, ok := key.(Path)
 	if !ok {
-		if _, size := key.(SizeFunction); size {
+		if _, isSize := key.(SizeFunction); isSize {
 			return nil, errorf("KeyConditionExpressions cannot contain nested operations")
 		}
 		return nil, errorf("Invalid condition in KeyConditionExpression: No key attribute specified")

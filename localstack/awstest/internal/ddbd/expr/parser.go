@@ -88,9 +88,9 @@ func invalidParameterError(parameter string, err error) error {
 	return errorf("Invalid %s: %s", parameter, err.Error())
 }
 
-func (p *parser) recordError(r errorPriority, err error) {
-	if err != nil && p.errorsByPriority[r] == "" {
-		p.errorsByPriority[r] = err.Error()
+func (p *parser) recordError(priority errorPriority, err error) {
+	if err != nil && p.errorsByPriority[priority] == "" {
+		p.errorsByPriority[priority] = err.Error()
 	}
 }
 

@@ -109,9 +109,9 @@ func (p *Placeholders) ParseProjection(text string) (*Projection, error) {
 func NewProjection(paths []Path) *Projection {
 	root := &projectionNode{}
 	for _, path := range paths {
-		at := root
+		node := root
 		for _, step := range path {
-			at = at.child(step)
+			node = node.child(step)
 		}
 	}
 	return &Projection{root: root}
@@ -161,8 +161,8 @@ func (p *projectionNode) apply(v attr.Value) attr.Value {
 		return v
 	case v.Kind == attr.KindM && p.names != nil:
 		out := attr.Item{}
-		for name, below := range p.names {
-			if child := below.apply(v.Map[name]); child.Exists() {
+		for name, node := range p.names {
+			if child := node.apply(v.Map[name]); child.Exists() {
 				out[name] = child
 			}
 		}
