@@ -41,12 +41,12 @@ func serveLocal(ctx context.Context, o options, stdout io.Writer) (err error) {
 
 	o.endpoint = server.URL()
 	cfg := aws.Config{Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", "")}
-	var found resourceReport
-	if err := ensureResources(ctx, cfg, o, &found); err != nil {
+	var report resourceReport
+	if err := ensureResources(ctx, cfg, o, &report); err != nil {
 		return err
 	}
-	found.print(stdout)
-	env := fmt.Appendf(nil, envScript, o.endpoint, found.queueURL)
+	report.print(stdout)
+	env := fmt.Appendf(nil, envScript, o.endpoint, report.queueURL)
 	if o.kafka != "" {
 		broker, err := serveKafka(o)
 		if err != nil {

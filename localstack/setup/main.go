@@ -52,41 +52,41 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	var found resourceReport
-	err = ensureResources(ctx, cfg, opts, &found)
-	found.print(stdout) // Show the created resources even after a failure.
+	var report resourceReport
+	err = ensureResources(ctx, cfg, opts, &report)
+	report.print(stdout) // Show the created resources even after a failure.
 	if err != nil {
 		return err
 	}
-	return found.err()
+	return report.err()
 }
 
-func ensureResources(ctx context.Context, cfg aws.Config, opts options, found *resourceReport) error {
+func ensureResources(ctx context.Context, cfg aws.Config, opts options, report *resourceReport) error {
 	api, err := opts.newClients(cfg)
 	if err != nil {
 		return err
 	}
 	if opts.queue != "" {
-		queue, err := ensureQueues(ctx, api.sqs, opts, found)
+		queue, err := ensureQueues(ctx, api.sqs, opts, report)
 		if err != nil {
 			return err
 		}
-		found.queueURL = queue.url
+		report.queueURL = queue.url
 		if opts.topic != "" {
-			if err := ensureTopic(ctx, api.sns, api.sqs, opts, queue, found); err != nil {
+			if err := ensureTopic(ctx, api.sns, api.sqs, opts, queue, report); err != nil {
 				return err
 			}
 		}
 	}
 	if opts.table != "" {
-		return ensureTable(ctx, api.dynamo, opts.table, found)
+		return ensureTable(ctx, api.dynamo, opts.table, report)
 	}
 	return nil
 }
 
 // ensureTable creates the table if it is missing and checks it otherwise. It never modifies an existing table, which
 // may belong to another program.
-func ensureTable(ctx context.Context, client *dynamodb.Client, table string, found *resourceReport) error {
+func ensureTable(ctx context.Context, client *dynamodb.Client, table string, report *resourceReport) error {
 	plan, err := dynamo.PlanSetup(ctx, client, table)
 	if e, ok := errors.AsType[*awshttp.ResponseError](err); ok && e.HTTPStatusCode() == http.StatusNotImplemented {
 		return fmt.Errorf("this server has no DynamoDB; see docs/localstack.md#without-docker: %w", err)
@@ -96,16 +96,16 @@ func ensureTable(ctx context.Context, client *dynamodb.Client, table string, fou
 	}
 	resource := "table " + table
 	if len(plan.Changes) > 0 {
-		found.lines = append(found.lines, resource+": exists and was not changed; claimonce table create --table "+
+		report.lines = append(report.lines, resource+": exists and was not changed; claimonce table create --table "+
 			table+" --apply would add "+strings.Join(plan.Changes, ", "))
 		return nil
 	}
-	got, err := plan.Apply(ctx)
+	result, err := plan.Apply(ctx)
 	if err != nil {
 		return err
 	}
-	found.addResource(resource, "", got.Created, got.Problems)
-	found.warnUnsupported(resource, got.Warnings)
+	report.addResource(resource, "", result.Created, result.Problems)
+	report.warnUnsupported(resource, result.Warnings)
 	return nil
 }
 
@@ -116,8 +116,8 @@ type resourceReport struct {
 	differences []string
 }
 
-// addResource adds a status line for a resource to the report. where is the resource's URL or ARN, if any.
-func (r *resourceReport) addResource(resource, where string, created bool, differences []string) {
+// addResource adds a status line for a resource to the report. address is the resource's URL or ARN, if any.
+func (r *resourceReport) addResource(resource, address string, created bool, differences []string) {
 	state := "up to date"
 	switch {
 	case created:
@@ -126,8 +126,8 @@ func (r *resourceReport) addResource(resource, where string, created bool, diffe
 		state = "exists with different settings"
 	}
 	line := resource + ": " + state
-	if where != "" {
-		line += ", " + where
+	if address != "" {
+		line += ", " + address
 	}
 	r.lines = append(r.lines, line)
 	r.addDifferences(resource, differences...)

@@ -46,25 +46,25 @@ type redrivePolicy struct {
 
 // ensureQueues sets up the work queue and its dead-letter queue. The dead-letter queue comes first because the work
 // queue's redrive policy needs its ARN.
-func ensureQueues(ctx context.Context, api sqsAPI, o options, found *resourceReport) (existingQueue, error) {
-	dead, err := ensureQueue(ctx, api, queueSpec{"dead-letter queue", o.dlq, queueattrs.DeadLetterAttributes()}, found)
+func ensureQueues(ctx context.Context, api sqsAPI, o options, report *resourceReport) (existingQueue, error) {
+	dead, err := ensureQueue(ctx, api, queueSpec{"dead-letter queue", o.dlq, queueattrs.DeadLetterAttributes()}, report)
 	if err != nil {
 		return existingQueue{}, err
 	}
 	attributes := queueattrs.WorkerQueueAttributes(dead.arn, o.maxReceives)
-	work, err := ensureQueue(ctx, api, queueSpec{"queue", o.queue, attributes}, found)
+	work, err := ensureQueue(ctx, api, queueSpec{"queue", o.queue, attributes}, report)
 	if err != nil {
 		return existingQueue{}, err
 	}
-	return work, ensureRedriveAllowPolicy(ctx, api, dead, work, found)
+	return work, ensureRedriveAllowPolicy(ctx, api, dead, work, report)
 }
 
 // ensureRedriveAllowPolicy allows only the work queue to use the dead-letter queue. An existing RedriveAllowPolicy is
 // checked but never replaced.
-func ensureRedriveAllowPolicy(ctx context.Context, api sqsAPI, dead, work existingQueue, found *resourceReport) error {
+func ensureRedriveAllowPolicy(ctx context.Context, api sqsAPI, dead, work existingQueue, report *resourceReport) error {
 	if dead.redriveAllowPolicy != "" {
 		if !strings.Contains(dead.redriveAllowPolicy, strconv.Quote(work.arn)) {
-			found.addDifferences("dead-letter queue "+dead.name,
+			report.addDifferences("dead-letter queue "+dead.name,
 				fmt.Sprintf("RedriveAllowPolicy is %s, wanted byQueue for %s", dead.redriveAllowPolicy, work.arn))
 		}
 		return nil
@@ -79,7 +79,7 @@ func ensureRedriveAllowPolicy(ctx context.Context, api sqsAPI, dead, work existi
 }
 
 // ensureQueue creates the queue if it is missing. Otherwise it reports any settings that differ from want.
-func ensureQueue(ctx context.Context, api sqsAPI, want queueSpec, found *resourceReport) (existingQueue, error) {
+func ensureQueue(ctx context.Context, api sqsAPI, want queueSpec, report *resourceReport) (existingQueue, error) {
 	if strings.HasSuffix(want.name, fifoSuffix) {
 		want.attributes["FifoQueue"] = "true"
 	}
@@ -102,7 +102,7 @@ func ensureQueue(ctx context.Context, api sqsAPI, want queueSpec, found *resourc
 	if !created { // AWS may take a minute to show a new queue's attributes.
 		differences = diffAttributes(want.attributes, got.Attributes)
 	}
-	found.addResource(want.role+" "+want.name, url, created, differences)
+	report.addResource(want.role+" "+want.name, url, created, differences)
 	return existingQueue{
 		name: want.name, url: url, arn: arn,
 		policy: got.Attributes["Policy"], redriveAllowPolicy: got.Attributes["RedriveAllowPolicy"],
@@ -141,8 +141,8 @@ func isQueueNotFound(err error) bool {
 	if _, ok := errors.AsType[*types.QueueDoesNotExist](err); ok {
 		return true
 	}
-	coded, ok := errors.AsType[smithy.APIError](err)
-	return ok && strings.HasSuffix(coded.ErrorCode(), "NonExistentQueue")
+	apiErr, ok := errors.AsType[smithy.APIError](err)
+	return ok && strings.HasSuffix(apiErr.ErrorCode(), "NonExistentQueue")
 }
 
 // diffAttributes describes each attribute in want that has a different value in got, sorted by name.

@@ -71,11 +71,11 @@ func mustEnsureQueues(t *testing.T, api sqsAPI, args ...string) resourceReport {
 	if err != nil {
 		t.Fatalf("parse(%q): %v", args, err)
 	}
-	var found resourceReport
-	if _, err := ensureQueues(t.Context(), api, o, &found); err != nil {
+	var report resourceReport
+	if _, err := ensureQueues(t.Context(), api, o, &report); err != nil {
 		t.Fatalf("ensureQueues(%q): %v", args, err)
 	}
-	return found
+	return report
 }
 
 func TestQueuesAreCreatedOnce(t *testing.T) {
@@ -88,8 +88,8 @@ func TestQueuesAreCreatedOnce(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for range 2 {
-				found := mustEnsureQueues(t, api, "-queue", "pay")
-				if err := found.err(); err != nil {
+				report := mustEnsureQueues(t, api, "-queue", "pay")
+				if err := report.err(); err != nil {
 					t.Errorf("a newly created queue has unexpected settings: %v", err)
 				}
 			}
@@ -141,8 +141,8 @@ func TestQueueMismatchesAreReportedButNotChanged(t *testing.T) {
 			`"maxReceiveCount":"3"}`,
 	}
 	api := &fakeSQS{queues: map[string]map[string]string{"pay": maps.Clone(theirs)}}
-	found := mustEnsureQueues(t, api, "-queue", "pay")
-	err := found.err()
+	report := mustEnsureQueues(t, api, "-queue", "pay")
+	err := report.err()
 	if err == nil {
 		t.Fatal("got no error for a queue that differs in five settings")
 	}
@@ -165,7 +165,7 @@ func TestQueueMismatchesAreReportedButNotChanged(t *testing.T) {
 		t.Errorf("the existing queue was changed: got %v, want %v", api.queues["pay"], theirs)
 	}
 	var out bytes.Buffer
-	found.print(&out)
+	report.print(&out)
 	if want := "queue pay: exists with different settings, " +
 		"http://sqs.test/pay\n"; !strings.HasSuffix(out.String(), want) {
 		t.Errorf("got output %q, want it to end in %q", out.String(), want)
@@ -184,12 +184,12 @@ func TestMaxReceiveCountMatchesAsStringOrNumber(t *testing.T) {
 func TestQueueIsNotCreatedWhenLookupFails(t *testing.T) {
 	t.Parallel()
 	cause := errors.New("throttled")
-	var found resourceReport
+	var report resourceReport
 	o, err := parseFlags(nil, io.Discard)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = ensureQueues(t.Context(), failingSQS{cause}, o, &found)
+	_, err = ensureQueues(t.Context(), failingSQS{cause}, o, &report)
 	if !errors.Is(err, cause) {
 		t.Errorf("got error %v, want it to wrap %v", err, cause)
 	}

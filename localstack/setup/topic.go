@@ -29,9 +29,9 @@ type snsAPI interface {
 // ensureTopic creates a topic that delivers to the queue. It sets the queue's policy before subscribing the queue,
 // because otherwise messages published between the two calls would be lost.
 func ensureTopic(
-	ctx context.Context, topics snsAPI, queues sqsAPI, o options, to existingQueue, found *resourceReport,
+	ctx context.Context, topics snsAPI, queues sqsAPI, o options, queue existingQueue, report *resourceReport,
 ) error {
-	arn, err := topicARN(to.arn, o.topic)
+	arn, err := topicARN(queue.arn, o.topic)
 	if err != nil {
 		return err
 	}
@@ -39,15 +39,15 @@ func ensureTopic(
 	if err != nil {
 		return fmt.Errorf("topic %s: %w", o.topic, err)
 	}
-	found.addResource("topic "+o.topic, arn, created, nil)
-	if err := allowTopicToSend(ctx, queues, o.queue, to, arn, found); err != nil {
+	report.addResource("topic "+o.topic, arn, created, nil)
+	if err := allowTopicToSend(ctx, queues, o.queue, queue, arn, report); err != nil {
 		return fmt.Errorf("queue %s: allowing the topic to send messages: %w", o.queue, err)
 	}
-	created, differences, err := ensureSubscription(ctx, topics, arn, to.arn, strconv.FormatBool(o.rawDelivery))
+	created, differences, err := ensureSubscription(ctx, topics, arn, queue.arn, strconv.FormatBool(o.rawDelivery))
 	if err != nil {
 		return fmt.Errorf("subscription of %s to %s: %w", o.queue, o.topic, err)
 	}
-	found.addResource("subscription of "+o.queue+" to "+o.topic, "", created, differences)
+	report.addResource("subscription of "+o.queue+" to "+o.topic, "", created, differences)
 	return nil
 }
 
@@ -77,27 +77,27 @@ func createTopic(ctx context.Context, api snsAPI, name, arn string) (created boo
 // allowTopicToSend sets a queue policy that lets the topic send messages. An existing policy is never replaced.
 // https://docs.aws.amazon.com/sns/latest/dg/subscribe-sqs-queue-to-sns-topic.html
 func allowTopicToSend(
-	ctx context.Context, api sqsAPI, name string, to existingQueue, topic string, found *resourceReport,
+	ctx context.Context, api sqsAPI, name string, queue existingQueue, topic string, report *resourceReport,
 ) error {
 	switch {
-	case strings.Contains(to.policy, topic):
+	case strings.Contains(queue.policy, topic):
 		return nil
-	case to.policy != "":
-		found.addDifferences("queue "+name,
+	case queue.policy != "":
+		report.addDifferences("queue "+name,
 			"its Policy does not mention the topic "+topic+", so the topic is not allowed to send to the queue")
 		return nil
 	}
 	type object = map[string]any
 	policy, err := json.Marshal(object{"Version": "2012-10-17", "Statement": []object{{
 		"Effect": "Allow", "Principal": object{"Service": "sns.amazonaws.com"},
-		"Action": "sqs:SendMessage", "Resource": to.arn,
+		"Action": "sqs:SendMessage", "Resource": queue.arn,
 		"Condition": object{"ArnEquals": object{"aws:SourceArn": topic}},
 	}}})
 	if err != nil {
 		return err
 	}
 	_, err = api.SetQueueAttributes(ctx, &sqs.SetQueueAttributesInput{
-		QueueUrl: &to.url, Attributes: map[string]string{"Policy": string(policy)},
+		QueueUrl: &queue.url, Attributes: map[string]string{"Policy": string(policy)},
 	})
 	return err
 }
@@ -123,8 +123,8 @@ func ensureSubscription(
 			if err != nil {
 				return false, nil, err
 			}
-			if is := got.Attributes[delivery]; is != raw {
-				differences = []string{fmt.Sprintf("%s is %s, wanted %s", delivery, displayValue(is), raw)}
+			if current := got.Attributes[delivery]; current != raw {
+				differences = []string{fmt.Sprintf("%s is %s, wanted %s", delivery, displayValue(current), raw)}
 			}
 			return false, differences, nil
 		}

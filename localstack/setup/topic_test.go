@@ -70,15 +70,15 @@ func mustEnsureTopic(t *testing.T, queues *fakeSQS, topics *fakeSNS, args ...str
 		t.Fatalf("parse(%q): %v", args, err)
 	}
 	topics.open = func() bool { return strings.Contains(queues.queues[o.queue]["Policy"], ":"+o.topic+`"`) }
-	var found resourceReport
-	to, err := ensureQueues(t.Context(), queues, o, &found)
+	var report resourceReport
+	queue, err := ensureQueues(t.Context(), queues, o, &report)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := ensureTopic(t.Context(), topics, queues, o, to, &found); err != nil {
+	if err := ensureTopic(t.Context(), topics, queues, o, queue, &report); err != nil {
 		t.Fatal(err)
 	}
-	return found
+	return report
 }
 
 func newFakeSNS() *fakeSNS {
@@ -89,8 +89,8 @@ func TestTopicSetupIsIdempotentAndSetsPolicyBeforeSubscribing(t *testing.T) {
 	t.Parallel()
 	queues, topics := &fakeSQS{queues: map[string]map[string]string{}}, newFakeSNS()
 	for range 2 {
-		found := mustEnsureTopic(t, queues, topics, "-queue", "pay.fifo", "-topic", "orders.fifo", "-raw")
-		if err := found.err(); err != nil {
+		report := mustEnsureTopic(t, queues, topics, "-queue", "pay.fifo", "-topic", "orders.fifo", "-raw")
+		if err := report.err(); err != nil {
 			t.Error(err)
 		}
 	}
@@ -113,8 +113,8 @@ func TestTopicMismatchesAreReportedButNotChanged(t *testing.T) {
 	mustEnsureTopic(t, queues, topics, "-queue", "pay", "-topic", "orders")
 	const theirs = `{"Statement":[]}`
 	queues.queues["pay"]["Policy"] = theirs
-	found := mustEnsureTopic(t, queues, topics, "-queue", "pay", "-topic", "orders", "-raw")
-	err := found.err()
+	report := mustEnsureTopic(t, queues, topics, "-queue", "pay", "-topic", "orders", "-raw")
+	err := report.err()
 	for _, want := range []string{
 		"queue pay: its Policy does not mention the topic arn:aws:sns:us-east-1:000000000000:orders",
 		"subscription of pay to orders: RawMessageDelivery is false, wanted true",
