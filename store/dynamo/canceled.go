@@ -77,15 +77,15 @@ func (e *CanceledError) Unwrap() error { return e.err }
 
 // Is reports whether the cancellation reason corresponds to target, one of the errors in package store.
 func (e *CanceledError) Is(target error) bool {
-	others := e.Index >= 0
+	isAppWrite := e.Index >= 0
 	tooLarge := e.Code == reasonValidation && isTooLargeMessage(e.Message)
 	switch target {
 	case store.ErrRejected:
-		return others && (e.Code == reasonCondition || e.Code == reasonCollection || e.Code == reasonValidation)
+		return isAppWrite && (e.Code == reasonCondition || e.Code == reasonCollection || e.Code == reasonValidation)
 	case store.ErrTooLarge:
-		return !others && tooLarge
+		return !isAppWrite && tooLarge
 	case store.ErrMisconfigured:
-		return e.Code == reasonValidation && !tooLarge || e.Code == reasonCollection && !others
+		return e.Code == reasonValidation && !tooLarge || e.Code == reasonCollection && !isAppWrite
 	}
 	return false
 }
@@ -130,13 +130,13 @@ func (s *Store) handleCanceledTx(
 // mostPermanentCancelReason returns the index of the reason that a retry is least likely to overcome,
 // or -1 if there is none.
 func mostPermanentCancelReason(reasons []types.CancellationReason) int {
-	at, most := -1, 0
+	index, maxRank := -1, 0
 	for i, r := range reasons {
-		if n := cancelReasonPermanence(aws.ToString(r.Code)); n > most {
-			at, most = i, n
+		if rank := cancelReasonPermanence(aws.ToString(r.Code)); rank > maxRank {
+			index, maxRank = i, rank
 		}
 	}
-	return at
+	return index
 }
 
 // cancelReasonPermanence ranks a cancellation reason: the higher the rank, the less likely a retry is to succeed. It

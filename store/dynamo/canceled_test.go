@@ -200,16 +200,16 @@ func TestCancellationWithoutReasonsFallsBackToRead(t *testing.T) {
 	inBubble(t, func(t *testing.T, r txHarness) {
 		claim, next, expect := r.claimed(t, "completed")
 		s, _ := r.failingStore(t, "TransactWriteItems", reasons(), reasons("None", "None"), reasons())
-		with := []types.TransactWriteItem{r.add("s-1")}
+		writes := []types.TransactWriteItem{r.add("s-1")}
 		for range 2 {
-			_, err := s.CompareAndSwapWith(t.Context(), next.Key, expect, next, with)
+			_, err := s.CompareAndSwapWith(t.Context(), next.Key, expect, next, writes)
 			if err == nil || errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrRejected) {
 				t.Errorf("record unchanged: got %v, want an error other than ErrConflict or ErrRejected", err)
 			}
 		}
 		r.wantStored(t, next.Key, claim)
 		r.put(t, expect, next)
-		current, err := s.CompareAndSwapWith(t.Context(), next.Key, expect, next, with)
+		current, err := s.CompareAndSwapWith(t.Context(), next.Key, expect, next, writes)
 		if diff := testdiff.Diff(current, next); !errors.Is(err, store.ErrConflict) || diff != "" {
 			t.Errorf("record changed: got %v, want ErrConflict with the stored record %s", err, diff)
 		}
@@ -312,12 +312,12 @@ func TestRejectedRetryReturnsTheCommittedRecord(t *testing.T) {
 		t.Run(own, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, r txHarness) {
 				_, next, expect := r.claimed(t, "large")
-				with := []types.TransactWriteItem{r.insert("s-1")}
-				if _, err := r.swapWith(t, expect, next, with...); err != nil {
+				writes := []types.TransactWriteItem{r.insert("s-1")}
+				if _, err := r.swapWith(t, expect, next, writes...); err != nil {
 					t.Fatal(err)
 				}
 				s, _ := r.failingStore(t, "TransactWriteItems", reasons(own, "None", "ConditionalCheckFailed"))
-				current, err := s.CompareAndSwapWith(t.Context(), next.Key, expect, next, with)
+				current, err := s.CompareAndSwapWith(t.Context(), next.Key, expect, next, writes)
 				diff := testdiff.Diff(current, next)
 				if !errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrRejected) || diff != "" {
 					t.Errorf("got %v, want a conflict with its own write %s", err, diff)

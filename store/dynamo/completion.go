@@ -30,15 +30,15 @@ import (
 // [dedupe.Operation.OnRejected]. Tx itself fails with [store.ErrMisconfigured] unless the client's store is or embeds a
 // [*Store].
 func Tx(op *dedupe.Operation, writes ...types.TransactWriteItem) error {
-	return op.CompleteWith(func(records store.Store, soFar store.Transaction) (store.Transaction, error) {
+	return op.CompleteWith(func(records store.Store, current store.Transaction) (store.Transaction, error) {
 		t, err := transactionalStoreOf(records)
 		if err != nil {
 			return nil, err
 		}
-		earlier, ok := soFar.(pendingTransaction)
-		if !ok && soFar != nil {
+		earlier, ok := current.(pendingTransaction)
+		if !ok && current != nil {
 			return nil, fmt.Errorf("%w: the operation already has a transaction of type %T",
-				store.ErrMisconfigured, soFar)
+				store.ErrMisconfigured, current)
 		}
 		return pendingTransaction{t, slices.Concat(earlier.writes, writes)}, nil
 	})
@@ -48,7 +48,7 @@ func Tx(op *dedupe.Operation, writes ...types.TransactWriteItem) error {
 type transactionWriter interface {
 	CompareAndSwapWith(
 		ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
-		with []types.TransactWriteItem,
+		writes []types.TransactWriteItem,
 	) (current store.Record, err error)
 }
 

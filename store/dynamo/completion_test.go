@@ -113,9 +113,9 @@ func (r txHarness) retrySwap(
 	t *testing.T, random *rand.Rand, expect store.Precondition, next store.Record,
 ) (current store.Record) {
 	t.Helper()
-	with := []types.TransactWriteItem{r.add(next.Revision), r.insert(next.Revision + "-new")}
+	writes := []types.TransactWriteItem{r.add(next.Revision), r.insert(next.Revision + "-new")}
 	for range 100 {
-		current, err := r.store.CompareAndSwapWith(t.Context(), next.Key, expect, next, with)
+		current, err := r.store.CompareAndSwapWith(t.Context(), next.Key, expect, next, writes)
 		switch {
 		case err == nil || errors.Is(err, store.ErrConflict):
 			return current

@@ -36,11 +36,11 @@ func encodeRecord(rec *store.Record) (item, error) {
 		it[attrShard] = e.text(shard)
 	}
 	if !rec.ExpiresAt.IsZero() {
-		at := expiryOf(rec)
-		if at <= 0 || at >= maxExpirySeconds {
+		expiry := expiryOf(rec)
+		if expiry <= 0 || expiry >= maxExpirySeconds {
 			return nil, fmt.Errorf("ExpiresAt is %v, which is outside the supported range", rec.ExpiresAt)
 		}
-		it[attrExpiresAt] = e.number(at)
+		it[attrExpiresAt] = e.number(expiry)
 	}
 	return it, nil
 }

@@ -159,8 +159,8 @@ func ExampleStore_Purge() {
 func ExampleSendTx() {
 	ctx := context.Background()
 	_, records := emulatedTables(ctx)
-	sender := outbox.SendFunc(func(_ context.Context, d store.OutboxBatch) error { // On AWS, use sqs.NewSender.
-		fmt.Println("sent to", d.Messages[0].To)
+	sender := outbox.SendFunc(func(_ context.Context, batch store.OutboxBatch) error { // On AWS, use sqs.NewSender.
+		fmt.Println("sent to", batch.Messages[0].To)
 		return nil
 	})
 	client, err := dedupe.NewClient(records, dedupe.Config{Sender: sender})

@@ -37,10 +37,10 @@ func (t timed) CompareAndSwap(
 
 // CompareAndSwapWith commits the writes passed to dynamo.Tx, which bypass the wrapper's CompareAndSwap.
 func (t timed) CompareAndSwapWith(
-	ctx context.Context, key store.Key, expect store.Precondition, next store.Record, with []types.TransactWriteItem,
+	ctx context.Context, key store.Key, expect store.Precondition, next store.Record, writes []types.TransactWriteItem,
 ) (store.Record, error) {
 	defer t.since("CompareAndSwapWith", time.Now())
-	return t.Store.CompareAndSwapWith(ctx, key, expect, next, with)
+	return t.Store.CompareAndSwapWith(ctx, key, expect, next, writes)
 }
 
 // Describe wraps the List capability. Adding a List method to the wrapper would not work, because claimonce only calls

@@ -116,8 +116,8 @@ func TestMessagesSurviveAResultThatFillsTheItem(t *testing.T) {
 	t.Parallel()
 	message := store.OutboxMessage{To: "replies", Body: make([]byte, engine.MaxOutboxBytes-100)}
 	h, sent := newHarness(t), 0
-	sender := outbox.SendFunc(func(_ context.Context, d store.OutboxBatch) error {
-		sent = len(d.Messages[0].Body)
+	sender := outbox.SendFunc(func(_ context.Context, batch store.OutboxBatch) error {
+		sent = len(batch.Messages[0].Body)
 		return nil
 	})
 	client := newDedupeClient(t, h.store, dedupe.Config{MaxResultBytes: 1 << 20, Sender: sender})

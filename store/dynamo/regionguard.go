@@ -83,8 +83,8 @@ func (s *Store) checkRegionActive(ctx context.Context) error {
 			return err
 		}
 	}
-	if v := s.regionGuard.last.Load(); v != nil && v.writeErr != nil {
-		return fmt.Errorf("%w: %w", store.ErrMisconfigured, v.writeErr)
+	if status := s.regionGuard.last.Load(); status != nil && status.writeErr != nil {
+		return fmt.Errorf("%w: %w", store.ErrMisconfigured, status.writeErr)
 	}
 	return nil
 }
@@ -102,20 +102,20 @@ func (s *Store) refreshRegionStatus(ctx context.Context) error {
 	if last.isFresh() {
 		return nil
 	}
-	began := time.Now()
-	v, err := s.fetchRegionStatus(ctx, s.describeTable)
+	start := time.Now()
+	status, err := s.fetchRegionStatus(ctx, s.describeTable)
 	if err != nil {
 		// If the caller gave up early, the error is no evidence of a DynamoDB failure. Don't extend the stale status in
 		// that case, because doing so would let other callers write without checking the region.
-		cutShort := ctx.Err() != nil && time.Since(began) < min(minFailedReadDuration, s.cfg.CallTimeout/2)
+		cutShort := ctx.Err() != nil && time.Since(start) < min(minFailedReadDuration, s.cfg.CallTimeout/2)
 		if last.isUsableAsFallback() && !cutShort {
 			s.keepStaleRegionStatus(ctx, last, err)
 		}
 		return err
 	}
-	v = s.updateRegionStatus(v)
-	if v.warning != "" && (last == nil || last.warning != v.warning) {
-		s.warn(ctx, v.warning)
+	status = s.updateRegionStatus(status)
+	if status.warning != "" && (last == nil || last.warning != status.warning) {
+		s.warn(ctx, status.warning)
 	}
 	return nil
 }
@@ -133,17 +133,21 @@ func (s *Store) keepStaleRegionStatus(ctx context.Context, last *cachedRegionSta
 
 // updateRegionStatus caches and returns a newly read status. If this process was already allowed to write,
 // errNoActiveRegion is downgraded to a warning.
-func (s *Store) updateRegionStatus(v regionWriteStatus) regionWriteStatus {
+func (s *Store) updateRegionStatus(status regionWriteStatus) regionWriteStatus {
 	g := s.regionGuard
-	if last := g.last.Load(); last.allowsWrites() && errors.Is(v.writeErr, errNoActiveRegion) {
+	if last := g.last.Load(); last.allowsWrites() && errors.Is(status.writeErr, errNoActiveRegion) {
 		// A replica was added while this process was running, and no active region has been set yet. This process can
 		// continue, because processes that start in the new region refuse to write (unless they lack DescribeTable
 		// permission).
-		v = regionWriteStatus{warning: warnNoActiveRegion + ": in this region, run " + s.commandLine("table activate")}
+		status = regionWriteStatus{
+			warning: warnNoActiveRegion + ": in this region, run " + s.commandLine("table activate"),
+		}
 	}
 	now := wallNow()
-	g.last.Store(&cachedRegionStatus{regionWriteStatus: v, fetchedAt: now, refreshAt: now.Add(regionCheckInterval)})
-	return v
+	g.last.Store(&cachedRegionStatus{
+		regionWriteStatus: status, fetchedAt: now, refreshAt: now.Add(regionCheckInterval),
+	})
+	return status
 }
 
 // invalidate makes the next write read the active region again.

@@ -46,14 +46,15 @@ func (d table) make(t *testing.T, client *dynamodb.Client, name string) {
 				AttributeName: &f[i], AttributeType: types.ScalarAttributeType(f[i+1]),
 			})
 		}
-		x := types.GlobalSecondaryIndex{
+		index := types.GlobalSecondaryIndex{
 			IndexName: aws.String("attention"), Projection: &types.Projection{ProjectionType: d.projection},
 			KeySchema: []types.KeySchemaElement{{AttributeName: &f[0], KeyType: types.KeyTypeHash}},
 		}
 		if len(f) > 2 {
-			x.KeySchema = append(x.KeySchema, types.KeySchemaElement{AttributeName: &f[2], KeyType: types.KeyTypeRange})
+			index.KeySchema = append(index.KeySchema,
+				types.KeySchemaElement{AttributeName: &f[2], KeyType: types.KeyTypeRange})
 		}
-		in.GlobalSecondaryIndexes = []types.GlobalSecondaryIndex{x}
+		in.GlobalSecondaryIndexes = []types.GlobalSecondaryIndex{index}
 	}
 	if _, err := client.CreateTable(t.Context(), in); err != nil {
 		t.Fatal(err)
