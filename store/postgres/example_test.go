@@ -102,8 +102,8 @@ func ExampleSendTx() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	sender := outbox.SendFunc(func(_ context.Context, d store.OutboxBatch) error { // Use an SQS or Kafka sender.
-		log.Println("sent to", d.Messages[0].To)
+	sender := outbox.SendFunc(func(_ context.Context, batch store.OutboxBatch) error { // Use an SQS or Kafka sender.
+		log.Println("sent to", batch.Messages[0].To)
 		return nil
 	})
 	client, err := dedupe.NewClient(postgres.New(pool), dedupe.Config{Sender: sender})

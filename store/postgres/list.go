@@ -44,9 +44,9 @@ func (s *Store) List(ctx context.Context, q store.Query) (store.Page, error) {
 		p.totalSegments = q.TotalSegments
 		p.selectExpr = `CASE WHEN state <> 'completed' OR record ? 'outbox_count' THEN record - 'result' END`
 	}
-	found, err := s.readPage(ctx, p)
-	found.Records = slices.DeleteFunc(found.Records, func(rec store.Record) bool { return !q.Matches(rec) })
-	return found, wrapError("list", err)
+	page, err := s.readPage(ctx, p)
+	page.Records = slices.DeleteFunc(page.Records, func(rec store.Record) bool { return !q.Matches(rec) })
+	return page, wrapError("list", err)
 }
 
 // listFullRecords handles a query that has Full set.
@@ -55,13 +55,13 @@ func (s *Store) listFullRecords(ctx context.Context, q store.Query) (store.Page,
 	for _, state := range q.States {
 		states = append(states, state.String())
 	}
-	found, err := s.readPage(ctx, pageQuery{
+	page, err := s.readPage(ctx, pageQuery{
 		afterID: q.Cursor, limit: q.Limit, segment: q.Segment, totalSegments: q.TotalSegments,
 		onCorrupt: q.OnUnreadable, args: []any{states, timeOrNull(q.ClaimedBefore)},
 		// An unset filter is passed as NULL and matches every row.
 		selectExpr: `CASE WHEN (state = ANY ($4) AND claimed_at < $5) IS NOT FALSE THEN record END`,
 	})
-	return found, wrapError("list", err)
+	return page, wrapError("list", err)
 }
 
 // Size estimates the number of records from the server's statistics. Deleted rows may count until the next
@@ -90,12 +90,12 @@ type pageQuery struct {
 }
 
 // readPage reads one page with one query.
-func (s *Store) readPage(ctx context.Context, p pageQuery) (found store.Page, err error) {
+func (s *Store) readPage(ctx context.Context, p pageQuery) (page store.Page, err error) {
 	from, to := scanSegmentStart(p.segment, p.totalSegments), scanSegmentStart(p.segment+1, p.totalSegments)
 	if p.afterID != "" {
 		from, err = hex.DecodeString(p.afterID)
 		if err != nil || len(from) != sha256.Size {
-			return found, errors.New("invalid cursor: pass the NextCursor of the previous page")
+			return page, errors.New("invalid cursor: pass the NextCursor of the previous page")
 		}
 	}
 	limit := cmp.Or(max(p.limit, 0), pgtable.BatchSize)
@@ -104,16 +104,16 @@ func (s *Store) readPage(ctx context.Context, p pageQuery) (found store.Page, er
 	statement, err := s.table.QualifyTableName(ctx, `SELECT id, `+p.selectExpr+` FROM claimonce_records
 		WHERE id > $1 AND id < $2 AND `+cmp.Or(p.where, "true")+` ORDER BY id LIMIT $3`)
 	if err != nil {
-		return found, err
+		return page, err
 	}
 	var id, stored []byte
-	keep := func() error {
-		found.Scanned++
+	addRow := func() error {
+		page.Scanned++
 		if stored == nil {
 			return nil
 		}
 		if rec, err := decodeRecord(stored); err == nil {
-			found.Records = append(found.Records, rec)
+			page.Records = append(page.Records, rec)
 		} else if p.onCorrupt != nil {
 			storeID := storeIDOf(id, stored)
 			if storeID == "" {
@@ -124,23 +124,23 @@ func (s *Store) readPage(ctx context.Context, p pageQuery) (found store.Page, er
 		return nil
 	}
 	err = s.table.Read(ctx, statement, append([]any{from, to, limit}, p.args...), func(rows pgx.Rows) error {
-		_, err := pgx.ForEachRow(rows, []any{&id, &stored}, keep)
+		_, err := pgx.ForEachRow(rows, []any{&id, &stored}, addRow)
 		return err
 	})
 	if err != nil {
 		return store.Page{}, pgtable.WithAdvice(ctx, err)
 	}
-	if found.Scanned == limit {
-		found.NextCursor = hex.EncodeToString(id)
+	if page.Scanned == limit {
+		page.NextCursor = hex.EncodeToString(id)
 	}
-	return found, nil
+	return page, nil
 }
 
 // scanSegmentStart returns the lower bound of a segment's id range. The bound never equals an actual id.
-func scanSegmentStart(segment, of int) []byte {
-	of = max(of, 1)
-	if segment == of {
+func scanSegmentStart(segment, n int) []byte {
+	n = max(n, 1)
+	if segment == n {
 		return bytes.Repeat([]byte{0xff}, sha256.Size+1)
 	}
-	return binary.BigEndian.AppendUint64(nil, math.MaxUint64/uint64(of)*uint64(segment)) //nolint:gosec // not negative
+	return binary.BigEndian.AppendUint64(nil, math.MaxUint64/uint64(n)*uint64(segment)) //nolint:gosec // not negative
 }

@@ -19,18 +19,18 @@ func (s *Store) Purge(ctx context.Context, p store.PurgeRequest) (store.PurgeRes
 	if p.ExpiredBy.IsZero() {
 		return store.PurgeResult{}, errors.New("postgres: purge: ExpiredBy is not set; use Rules.ExpiryCutoff(now)")
 	}
-	found, err := s.readPage(ctx, pageQuery{
+	page, err := s.readPage(ctx, pageQuery{
 		afterID: p.Cursor, limit: p.Limit, args: []any{p.ExpiredBy},
 		selectExpr: `CASE WHEN expires_at <= least($4, now()) THEN record - 'result' END`,
 	})
-	done := store.PurgeResult{NextCursor: found.NextCursor, Scanned: found.Scanned, Deleted: len(found.Records)}
+	result := store.PurgeResult{NextCursor: page.NextCursor, Scanned: page.Scanned, Deleted: len(page.Records)}
 	if err == nil && !p.DryRun {
-		done.Deleted, err = s.remove(ctx, p, found.Records...)
+		result.Deleted, err = s.remove(ctx, p, page.Records...)
 	}
 	if err != nil {
 		return store.PurgeResult{NextCursor: p.Cursor}, wrapError("purge", err)
 	}
-	return done, nil
+	return result, nil
 }
 
 // Remove deletes a record that has expired by the given time. Call it after exporting the record.

@@ -210,13 +210,13 @@ func decodeMap(from map[string]any, to reflect.Value) error {
 	return nil
 }
 
-func decodeStruct(from map[string]any, to reflect.Value) (first error) {
+func decodeStruct(from map[string]any, to reflect.Value) (firstErr error) {
 	eachField(to, func(name string, value reflect.Value) {
 		if member, ok := from[name]; ok {
-			if err := fromJSON(member, value); err != nil && first == nil {
-				first = fmt.Errorf("%s: %w", name, err)
+			if err := fromJSON(member, value); err != nil && firstErr == nil {
+				firstErr = fmt.Errorf("%s: %w", name, err)
 			}
 		}
 	})
-	return first
+	return firstErr
 }

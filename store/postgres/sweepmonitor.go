@@ -61,10 +61,10 @@ func (s *Store) warnIfNoSweeper(ctx context.Context) {
 	}
 	w.nextCheck = now.Add(sweepCheckInterval)
 
-	limited, cancel := context.WithTimeout(ctx, cmp.Or(w.timeout, sweepCheckTimeout))
+	queryCtx, cancel := context.WithTimeout(ctx, cmp.Or(w.timeout, sweepCheckTimeout))
 	defer cancel()
 	var oldest string
-	if s.table.Query(limited, s.pool, selectUnswept, []any{rules.DeletionOverdueAfter}, &oldest) != nil {
+	if s.table.Query(queryCtx, s.pool, selectUnswept, []any{rules.DeletionOverdueAfter}, &oldest) != nil {
 		return // The write itself succeeded, and a later write will repeat the check.
 	}
 	if oldest != "" && oldest == w.oldest {

@@ -69,8 +69,8 @@ func (t *Table) awaitReplication(ctx context.Context, server string) error {
 		return err
 	}
 	defer conn.Release()
-	responded, err := commitEmptyTx(ctx, conn.Conn().PgConn())
-	if err == nil && responded != server {
+	confirmedBy, err := commitEmptyTx(ctx, conn.Conn().PgConn())
+	if err == nil && confirmedBy != server {
 		t.Pool.Reset() // Some connections may still point to the old primary.
 		return errors.New("the primary has changed or restarted")
 	}
@@ -81,7 +81,7 @@ func (t *Table) awaitReplication(ctx context.Context, server string) error {
 // server sends a warning but still reports success (see SyncRepWaitForLSN in syncrep.c). pgx delivers warnings only to
 // a callback set by the pool's owner, so this function reads the protocol messages directly.
 func commitEmptyTx(ctx context.Context, conn *pgconn.PgConn) (server string, err error) {
-	rest := conn.Exec(ctx, emptyCommitSQL)
+	reader := conn.Exec(ctx, emptyCommitSQL)
 	for ended := !conn.IsBusy(); !ended; {
 		message, readErr := conn.Frontend().Receive()
 		switch m := message.(type) {
@@ -101,7 +101,7 @@ func commitEmptyTx(ctx context.Context, conn *pgconn.PgConn) (server string, err
 			ended = true
 		}
 	}
-	closeErr := rest.Close() // If ctx is done, this cancels the wait on the server.
+	closeErr := reader.Close() // If ctx is done, this cancels the wait on the server.
 	return server, cmp.Or(err, closeErr)
 }
 
@@ -121,7 +121,7 @@ type replicationWaiter struct {
 // await waits for a successful confirmation on server, calling confirm unless another caller obtains one first. Only a
 // confirmation that started after await was called counts, because an earlier one may not cover the caller's statement.
 func (r *replicationWaiter) await(ctx context.Context, server string, confirm func() error) error {
-	tooEarly := r.started.Load()
+	startedBefore := r.started.Load()
 	r.once.Do(func() { r.lock = make(chan struct{}, 1) })
 	select {
 	case r.lock <- struct{}{}:
@@ -129,7 +129,7 @@ func (r *replicationWaiter) await(ctx context.Context, server string, confirm fu
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if r.lastSucceeded > tooEarly && r.serverID == server {
+	if r.lastSucceeded > startedBefore && r.serverID == server {
 		return nil
 	}
 	round := r.started.Add(1)

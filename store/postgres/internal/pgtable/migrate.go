@@ -16,8 +16,8 @@ import (
 // If the table still differs from the schema in a way that only an operator can fix, Migrate returns the same error as
 // [Table.Check].
 func (s Schema) Migrate(ctx context.Context, pool *pgxpool.Pool) (added []string, err error) {
-	found, err := ReadCatalog(ctx, pool, s.Table)
-	if err != nil || s.compareWithCatalog(found) == nil { // An up-to-date table requires no lock or privileges.
+	catalog, err := ReadCatalog(ctx, pool, s.Table)
+	if err != nil || s.compareWithCatalog(catalog) == nil { // An up-to-date table requires no lock or privileges.
 		return nil, err
 	}
 	unlock, err := lockMigrations(ctx, pool)
@@ -32,30 +32,30 @@ func (s Schema) Migrate(ctx context.Context, pool *pgxpool.Pool) (added []string
 			return added, fmt.Errorf("%s: %w", m.File, wrapMigrationError(ctx, err))
 		}
 	}
-	if found, err = ReadCatalog(ctx, pool, s.Table); err != nil {
+	if catalog, err = ReadCatalog(ctx, pool, s.Table); err != nil {
 		return added, err
 	}
-	return added, s.compareWithCatalog(found)
+	return added, s.compareWithCatalog(catalog)
 }
 
 // applyMigration runs m's file if it adds columns and has not been applied yet. Otherwise it builds any of m's indexes
 // that are missing or invalid.
 func (s Schema) applyMigration(ctx context.Context, pool *pgxpool.Pool, m Migration) (added []string, err error) {
-	found, err := ReadCatalog(ctx, pool, s.Table) // Another process may have migrated while we waited for the lock.
+	catalog, err := ReadCatalog(ctx, pool, s.Table) // Another process may have migrated while we waited for the lock.
 	switch {
 	case err != nil:
 		return nil, err
-	case found.needsMigration(m):
+	case catalog.needsMigration(m):
 		if err := s.runMigrationFile(ctx, pool, m.File); err != nil {
 			return nil, err
 		}
 		return []string{m.File}, nil
-	case len(columnProblems(m, found)) > 0: // Skip the indexes, which may depend on the missing or altered columns.
+	case len(columnProblems(m, catalog)) > 0: // Skip the indexes, which may depend on the missing or altered columns.
 		return nil, nil
 	}
 	for _, want := range m.Indexes {
-		old, exists := found.indexWithSameName(want)
-		if found.hasValidIndex(want) || old.Valid { // A valid index is never dropped: it may be the user's.
+		old, exists := catalog.indexWithSameName(want)
+		if catalog.hasValidIndex(want) || old.Valid { // A valid index is never dropped: it may be the user's.
 			continue
 		}
 		if exists { // An interrupted build left an invalid index, which IF NOT EXISTS would not replace.

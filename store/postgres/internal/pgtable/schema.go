@@ -94,32 +94,32 @@ const selectCatalog = `SELECT json_build_object(
 		FROM pg_index JOIN pg_class ON oid = indexrelid WHERE indrelid = to_regclass($1)))`
 
 // ReadCatalog reads a table's columns and indexes from the system catalog.
-func ReadCatalog(ctx context.Context, db Querier, table string) (found CatalogTable, err error) {
-	err = ScanRow(ctx, db, selectCatalog, []any{table}, &found)
-	return found, err
+func ReadCatalog(ctx context.Context, db Querier, table string) (catalog CatalogTable, err error) {
+	err = ScanRow(ctx, db, selectCatalog, []any{table}, &catalog)
+	return catalog, err
 }
 
 func (c CatalogTable) column(name string) (CatalogColumn, bool) {
-	at := slices.IndexFunc(c.Columns, func(found CatalogColumn) bool { return found.Name == name })
-	if at < 0 {
+	i := slices.IndexFunc(c.Columns, func(col CatalogColumn) bool { return col.Name == name })
+	if i < 0 {
 		return CatalogColumn{}, false
 	}
-	return c.Columns[at], true
+	return c.Columns[i], true
 }
 
 // hasValidIndex reports whether the table has a usable index with want's definition, under any name.
 func (c CatalogTable) hasValidIndex(want Index) bool {
-	return slices.ContainsFunc(c.Indexes, func(found CatalogIndex) bool {
-		return found.Valid && found.sameDefinition(want)
+	return slices.ContainsFunc(c.Indexes, func(index CatalogIndex) bool {
+		return index.Valid && index.sameDefinition(want)
 	})
 }
 
 func (c CatalogTable) indexWithSameName(want Index) (CatalogIndex, bool) {
-	at := slices.IndexFunc(c.Indexes, func(found CatalogIndex) bool { return found.Name == want.Name })
-	if at < 0 {
+	i := slices.IndexFunc(c.Indexes, func(index CatalogIndex) bool { return index.Name == want.Name })
+	if i < 0 {
 		return CatalogIndex{}, false
 	}
-	return c.Indexes[at], true
+	return c.Indexes[i], true
 }
 
 // needsMigration reports whether m adds columns and has not been applied yet. Such a migration runs in a transaction,
@@ -139,31 +139,31 @@ func (t *Table) Check(ctx context.Context, s Schema) error {
 	if err != nil {
 		return err
 	}
-	found, err := ReadCatalog(ctx, t.Reader(), name)
+	catalog, err := ReadCatalog(ctx, t.Reader(), name)
 	if err != nil {
 		return err
 	}
-	return s.compareWithCatalog(found)
+	return s.compareWithCatalog(catalog)
 }
 
 const createTableHint = `run "claimonce table create --postgres URL"`
 
-func (s Schema) compareWithCatalog(found CatalogTable) error {
+func (s Schema) compareWithCatalog(catalog CatalogTable) error {
 	var problems []string
 	for i, m := range s.Migrations {
-		if found.needsMigration(m) {
+		if catalog.needsMigration(m) {
 			problems = append(problems, fmt.Sprintf("migration %s has not run: apply it, or %s",
 				m.File, createTableHint))
 			continue
 		}
-		problems = append(problems, columnProblems(m, found)...)
+		problems = append(problems, columnProblems(m, catalog)...)
 		for _, want := range m.Indexes {
-			if !found.hasValidIndex(want) {
-				problems = append(problems, s.indexProblem(i, want, found))
+			if !catalog.hasValidIndex(want) {
+				problems = append(problems, s.indexProblem(i, want, catalog))
 			}
 		}
 	}
-	for _, c := range found.Columns {
+	for _, c := range catalog.Columns {
 		if c.Required && !s.hasColumn(c.Name) {
 			problems = append(problems, fmt.Sprintf(
 				"the added column %s rejects every insert: give it a default, or allow NULL", c.Name))
@@ -177,9 +177,9 @@ func (s Schema) compareWithCatalog(found CatalogTable) error {
 
 // columnProblems reports the columns that were dropped or altered after m added them. It never advises recreating the
 // table, because losing the records would let finished operations run again.
-func columnProblems(m Migration, found CatalogTable) (problems []string) {
+func columnProblems(m Migration, catalog CatalogTable) (problems []string) {
 	for _, want := range m.Columns {
-		switch got, exists := found.column(want.Name); {
+		switch got, exists := catalog.column(want.Name); {
 		case !exists:
 			problems = append(problems, fmt.Sprintf(
 				"the column %s is missing: use ALTER TABLE to add it as defined in %s, keeping the existing rows",
@@ -193,8 +193,8 @@ func columnProblems(m Migration, found CatalogTable) (problems []string) {
 	return problems
 }
 
-func (s Schema) indexProblem(migration int, want Index, found CatalogTable) string {
-	switch got, exists := found.indexWithSameName(want); {
+func (s Schema) indexProblem(migration int, want Index, catalog CatalogTable) string {
+	switch got, exists := catalog.indexWithSameName(want); {
 	case exists && got.Valid:
 		return fmt.Sprintf("the index %s differs from %s: drop or rename it, and %s",
 			want.Name, s.Migrations[migration].File, createTableHint)

@@ -55,19 +55,19 @@ func (t *Table) Reader() Querier { return failoverAwareQuerier{t} }
 type failoverAwareQuerier struct{ table *Table }
 
 func (q failoverAwareQuerier) QueryRow(ctx context.Context, statement string, args ...any) pgx.Row {
-	return lazyRow(func(into ...any) error {
+	return lazyRow(func(dest ...any) error {
 		return q.table.Read(ctx, statement, args, func(rows pgx.Rows) error {
 			if !rows.Next() {
 				return cmp.Or(rows.Err(), pgx.ErrNoRows)
 			}
-			return rows.Scan(into...)
+			return rows.Scan(dest...)
 		})
 	})
 }
 
-type lazyRow func(into ...any) error
+type lazyRow func(dest ...any) error
 
-func (r lazyRow) Scan(into ...any) error { return r(into...) }
+func (r lazyRow) Scan(dest ...any) error { return r(dest...) }
 
 // primaryRecheckInterval is how long reads keep using a read-only server before reconnecting, in case the address now
 // points to the new primary.

@@ -61,13 +61,13 @@ func (t *Table) QualifyTableName(ctx context.Context, statement string) (string,
 
 // Query is like [ScanRow], but first qualifies the table's name in the statement. If db is the pool, a SELECT goes
 // through [Table.Read] to avoid reading stale rows from the old primary after a switchover.
-func (t *Table) Query(ctx context.Context, db Querier, statement string, args []any, into ...any) error {
+func (t *Table) Query(ctx context.Context, db Querier, statement string, args []any, dest ...any) error {
 	if db == t.Pool && strings.HasPrefix(statement, "SELECT") {
 		db = t.Reader()
 	}
 	statement, err := t.QualifyTableName(ctx, statement)
 	if err == nil {
-		err = ScanRow(ctx, db, statement, args, into...)
+		err = ScanRow(ctx, db, statement, args, dest...)
 	}
 	t.ResetIfReadOnly(err)
 	return err
@@ -83,7 +83,7 @@ type Querier interface {
 }
 
 // ScanRow runs a statement that returns one row.
-func ScanRow(ctx context.Context, db Querier, statement string, args []any, into ...any) error {
+func ScanRow(ctx context.Context, db Querier, statement string, args []any, dest ...any) error {
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 	autocommit := false
@@ -95,7 +95,7 @@ func ScanRow(ctx context.Context, db Querier, statement string, args []any, into
 		// If the default isolation level is stricter than READ COMMITTED, a statement that loses a race must be
 		// retried.
 		const serializationFailure = "40001"
-		err := db.QueryRow(ctx, statement, args...).Scan(into...)
+		err := db.QueryRow(ctx, statement, args...).Scan(dest...)
 		if !autocommit || SQLState(err) != serializationFailure {
 			return WithAdvice(ctx, err)
 		}
