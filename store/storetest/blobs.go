@@ -58,8 +58,8 @@ type blobRule struct {
 
 // findViolations runs the rule and returns its violations.
 func (r blobRule) findViolations(ctx context.Context, harness BlobHarness) []string {
-	p := &blobRuleTester{ruleTester: &ruleTester{ctx: ctx}, harness: harness}
-	return p.runRule(func() { r.run(p) })
+	tester := &blobRuleTester{ruleTester: &ruleTester{ctx: ctx}, harness: harness}
+	return tester.runRule(func() { r.run(tester) })
 }
 
 func (r blobRule) compareWithKnownFailures(problems []string, harness BlobHarness) error {
@@ -100,7 +100,7 @@ type blobRuleTester struct {
 type assertingBlobStore struct {
 	results.BlobStore
 
-	p *blobRuleTester
+	tester *blobRuleTester
 }
 
 func (b *blobRuleTester) open() assertingBlobStore {
@@ -113,35 +113,35 @@ func (b *blobRuleTester) open() assertingBlobStore {
 
 // mustPut stores a blob and aborts the rule if that fails.
 func (s assertingBlobStore) mustPut(id string, data []byte, expires time.Time) {
-	if err := s.Put(s.p.ctx, id, data, expires); err != nil {
-		s.p.fatalf("Put %s of %d bytes: got error %q, want success", id, len(data), err)
+	if err := s.Put(s.tester.ctx, id, data, expires); err != nil {
+		s.tester.fatalf("Put %s of %d bytes: got error %q, want success", id, len(data), err)
 	}
 }
 
 // wantBlob checks that the blob under id equals want.
 func (s assertingBlobStore) wantBlob(what, id string, want []byte) {
-	got, err := s.Get(s.p.ctx, id)
+	got, err := s.Get(s.tester.ctx, id)
 	switch {
 	case err != nil:
-		s.p.errorf("%s: Get: got error %q, want %d bytes", what, err, len(want))
+		s.tester.errorf("%s: Get: got error %q, want %d bytes", what, err, len(want))
 	case !bytes.Equal(got, want):
-		s.p.errorf("%s: Get returned different bytes than were stored: %s", what, diffBytes(got, want))
+		s.tester.errorf("%s: Get returned different bytes than were stored: %s", what, diffBytes(got, want))
 	}
 }
 
 // wantNoBlob checks that no blob exists under id.
 func (s assertingBlobStore) wantNoBlob(what, id string) {
-	if got, err := s.Get(s.p.ctx, id); !errors.Is(err, results.ErrNoBlob) {
-		s.p.errorf("%s: Get: got %d bytes and error %v, want an error that wraps ErrNoBlob", what, len(got), err)
+	if got, err := s.Get(s.tester.ctx, id); !errors.Is(err, results.ErrNoBlob) {
+		s.tester.errorf("%s: Get: got %d bytes and error %v, want an error that wraps ErrNoBlob", what, len(got), err)
 	}
 }
 
 func diffBytes(got, want []byte) string {
-	at := 0
-	for at < min(len(got), len(want)) && got[at] == want[at] {
-		at++
+	i := 0
+	for i < min(len(got), len(want)) && got[i] == want[i] {
+		i++
 	}
-	return fmt.Sprintf("got %d bytes, want %d; the first difference is at byte %d", len(got), len(want), at)
+	return fmt.Sprintf("got %d bytes, want %d; the first difference is at byte %d", len(got), len(want), i)
 }
 
 // newBlobID returns a random blob ID in the format that the client uses.
@@ -199,39 +199,39 @@ func blobRules() []blobRule {
 // largeBlobBytes is larger than typical response buffers and fills one part of a multipart upload.
 const largeBlobBytes = 5 << 20
 
-func testBlobRoundTrip(p *blobRuleTester) {
-	a, b := p.open(), p.open()
-	every := make([]byte, 256)
-	for i := range every {
-		every[i] = byte(i)
+func testBlobRoundTrip(b *blobRuleTester) {
+	s1, s2 := b.open(), b.open()
+	allBytes := make([]byte, 256)
+	for i := range allBytes {
+		allBytes[i] = byte(i)
 	}
 	for what, data := range map[string][]byte{
-		"one byte": {0}, "every byte": every, "lines": []byte("a\r\nb\n\n\r"),
+		"one byte": {0}, "every byte": allBytes, "lines": []byte("a\r\nb\n\n\r"),
 		"a gzip header": {0x1f, 0x8b, 0x08, 0}, "text": []byte("zwölf Euro"),
 		"70 kB": randomBytes(70_000), "5 MiB and a byte": randomBytes(largeBlobBytes + 1),
 	} {
 		id := newBlobID()
-		a.mustPut(id, data, time.Time{})
-		a.wantBlob(what, id, data)
-		b.wantBlob(what+", another worker", id, data)
+		s1.mustPut(id, data, time.Time{})
+		s1.wantBlob(what, id, data)
+		s2.wantBlob(what+", another worker", id, data)
 	}
 }
 
-func testEmptyBlob(p *blobRuleTester) {
-	h := p.open()
+func testEmptyBlob(b *blobRuleTester) {
+	s := b.open()
 	for what, data := range map[string][]byte{"an empty slice": {}, "a nil slice": nil} {
 		id := newBlobID()
-		h.mustPut(id, data, time.Time{})
-		h.wantBlob(what, id, nil)
+		s.mustPut(id, data, time.Time{})
+		s.wantBlob(what, id, nil)
 	}
 }
 
-func testNoSuchBlob(p *blobRuleTester) {
-	h := p.open()
-	h.wantNoBlob("an id that was never stored", newBlobID())
+func testNoSuchBlob(b *blobRuleTester) {
+	s := b.open()
+	s.wantNoBlob("an id that was never stored", newBlobID())
 	id := newBlobID()
-	h.mustPut(id, []byte("there"), time.Time{})
-	h.wantNoBlob("an id similar to a stored one", id[:len(id)-1]+otherHexDigit(id[len(id)-1]))
+	s.mustPut(id, []byte("there"), time.Time{})
+	s.wantNoBlob("an id similar to a stored one", id[:len(id)-1]+otherHexDigit(id[len(id)-1]))
 }
 
 // otherHexDigit returns a different hexadecimal digit.
@@ -242,112 +242,112 @@ func otherHexDigit(digit byte) string {
 	return "0"
 }
 
-func testBlobPutIdempotent(p *blobRuleTester) {
-	a, b := p.open(), p.open()
+func testBlobPutIdempotent(b *blobRuleTester) {
+	s1, s2 := b.open(), b.open()
 	id, data := newBlobID(), randomBytes(10_000)
-	for i, h := range []assertingBlobStore{a, b, a} {
-		h.mustPut(id, data, futureExpiry().Add(time.Duration(i)*time.Hour))
-		b.wantBlob(fmt.Sprintf("after Put %d of the same blob", i+1), id, data)
+	for i, s := range []assertingBlobStore{s1, s2, s1} {
+		s.mustPut(id, data, futureExpiry().Add(time.Duration(i)*time.Hour))
+		s2.wantBlob(fmt.Sprintf("after Put %d of the same blob", i+1), id, data)
 	}
 }
 
-func testBlobIDs(p *blobRuleTester) {
-	h := p.open()
+func testBlobIDs(b *blobRuleTester) {
+	s := b.open()
 	id := newBlobID()
 	swapped := otherHexDigit(id[0]) + id[1:] // only the folder differs
 	last := id[:len(id)-1] + otherHexDigit(id[len(id)-1])
 	for i, id := range []string{id, swapped, last} {
-		h.mustPut(id, fmt.Append(nil, "blob ", i), time.Time{})
+		s.mustPut(id, fmt.Append(nil, "blob ", i), time.Time{})
 	}
 	for i, id := range []string{id, swapped, last} {
-		h.wantBlob("an id that differs in one digit from another", id, fmt.Append(nil, "blob ", i))
+		s.wantBlob("an id that differs in one digit from another", id, fmt.Append(nil, "blob ", i))
 	}
-	if got, err := h.Get(p.ctx, id[3:]); err == nil { // clients never generate an ID without a folder
-		p.errorf("an id without its folder: Get: got %d bytes, want an error", len(got))
+	if got, err := s.Get(b.ctx, id[3:]); err == nil { // clients never generate an ID without a folder
+		b.errorf("an id without its folder: Get: got %d bytes, want an error", len(got))
 	}
 }
 
 // futureExpiry returns an expiry time that will not be reached while a rule is running.
 func futureExpiry() time.Time { return time.Now().Add(time.Hour).Truncate(time.Second) }
 
-func testBlobRetention(p *blobRuleTester) {
-	h := p.open()
+func testBlobRetention(b *blobRuleTester) {
+	s := b.open()
 	data := randomBytes(1000)
 	for what, expires := range map[string]time.Time{
 		"no expiry": {}, "in an hour": futureExpiry(), "in 16 days": futureExpiry().Add(16 * 24 * time.Hour),
 		"in 90 years": futureExpiry().AddDate(90, 0, 0),
 	} {
 		id := newBlobID()
-		h.mustPut(id, data, expires)
-		p.open().wantBlob("a blob that expires: "+what, id, data)
+		s.mustPut(id, data, expires)
+		b.open().wantBlob("a blob that expires: "+what, id, data)
 	}
 }
 
-func testBlobNoAliasing(p *blobRuleTester) {
-	h := p.open()
+func testBlobNoAliasing(b *blobRuleTester) {
+	s := b.open()
 	id, data := newBlobID(), randomBytes(1000)
 	given := bytes.Clone(data)
-	h.mustPut(id, given, time.Time{})
+	s.mustPut(id, given, time.Time{})
 	if !bytes.Equal(given, data) {
-		p.errorf("Put modified its argument")
+		b.errorf("Put modified its argument")
 	}
 	clear(given)
-	h.wantBlob("the caller changed the slice after Put", id, data)
-	got, err := h.Get(p.ctx, id)
+	s.wantBlob("the caller changed the slice after Put", id, data)
+	got, err := s.Get(b.ctx, id)
 	if err != nil {
-		p.fatalf("Get: got error %q, want %d bytes", err, len(data))
+		b.fatalf("Get: got error %q, want %d bytes", err, len(data))
 	}
 	clear(got)
 	_ = append(got, 1)
-	h.wantBlob("the caller changed the slice that Get returned", id, data)
+	s.wantBlob("the caller changed the slice that Get returned", id, data)
 }
 
 // testConcurrentBlobs has several goroutines write each of a few blobs concurrently while other goroutines read them.
-func testConcurrentBlobs(p *blobRuleTester) {
-	hs := []assertingBlobStore{p.open(), p.open(), p.open()}
+func testConcurrentBlobs(b *blobRuleTester) {
+	stores := []assertingBlobStore{b.open(), b.open(), b.open()}
 	ids, data := make([]string, 6), make([][]byte, 6)
 	for i := range ids {
 		ids[i], data[i] = newBlobID(), randomBytes(20_000+i)
 	}
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for n := range 4 * len(ids) {
-		h, i := hs[n%len(hs)], n%len(ids)
-		all.Go(func() {
-			if err := h.Put(p.ctx, ids[i], data[i], futureExpiry()); err != nil {
-				p.errorf("concurrent Put: got error %q, want success", err)
+		s, i := stores[n%len(stores)], n%len(ids)
+		wg.Go(func() {
+			if err := s.Put(b.ctx, ids[i], data[i], futureExpiry()); err != nil {
+				b.errorf("concurrent Put: got error %q, want success", err)
 				return
 			}
-			h.wantBlob("after a concurrent Put", ids[i], data[i])
+			s.wantBlob("after a concurrent Put", ids[i], data[i])
 		})
-		all.Go(func() {
-			got, err := h.Get(p.ctx, ids[i])
+		wg.Go(func() {
+			got, err := s.Get(b.ctx, ids[i])
 			if !errors.Is(err, results.ErrNoBlob) && (err != nil || !bytes.Equal(got, data[i])) {
-				p.errorf("concurrent Get: got %s and error %v, want the complete blob or ErrNoBlob",
+				b.errorf("concurrent Get: got %s and error %v, want the complete blob or ErrNoBlob",
 					diffBytes(got, data[i]), err)
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 }
 
-func testBlobCanceledContext(p *blobRuleTester) {
-	h := p.open()
-	canceled, cancel := context.WithCancel(p.ctx)
+func testBlobCanceledContext(b *blobRuleTester) {
+	s := b.open()
+	canceled, cancel := context.WithCancel(b.ctx)
 	cancel()
-	late, stop := context.WithDeadline(p.ctx, time.Now().Add(-time.Second))
+	expired, stop := context.WithDeadline(b.ctx, time.Now().Add(-time.Second))
 	defer stop()
-	there := newBlobID()
-	h.mustPut(there, []byte("there"), time.Time{})
-	for _, ctx := range []context.Context{canceled, late} {
+	storedID := newBlobID()
+	s.mustPut(storedID, []byte("there"), time.Time{})
+	for _, ctx := range []context.Context{canceled, expired} {
 		what, id := ctx.Err().Error(), newBlobID()
-		p.callWithTimeout(what, func() {
-			p.wantBlobContextError(what+": Put", h.Put(ctx, id, randomBytes(1000), time.Time{}), ctx.Err())
-			_, err := h.Get(ctx, there)
-			p.wantBlobContextError(what+": Get", err, ctx.Err())
-			_, err = h.Get(ctx, newBlobID())
-			p.wantBlobContextError(what+": Get of a missing blob", err, ctx.Err())
+		b.callWithTimeout(what, func() {
+			b.wantBlobContextError(what+": Put", s.Put(ctx, id, randomBytes(1000), time.Time{}), ctx.Err())
+			_, err := s.Get(ctx, storedID)
+			b.wantBlobContextError(what+": Get", err, ctx.Err())
+			_, err = s.Get(ctx, newBlobID())
+			b.wantBlobContextError(what+": Get of a missing blob", err, ctx.Err())
 		})
-		h.wantNoBlob("a Put with "+what, id)
+		s.wantNoBlob("a Put with "+what, id)
 	}
 }
 
@@ -360,31 +360,31 @@ func (b *blobRuleTester) wantBlobContextError(what string, err, want error) {
 }
 
 // testBlobCancelInFlight cancels Put calls in flight. Each blob must be stored either completely or not at all.
-func testBlobCancelInFlight(p *blobRuleTester) {
-	a, b := p.open(), p.open()
+func testBlobCancelInFlight(b *blobRuleTester) {
+	s1, s2 := b.open(), b.open()
 	const tries = 20
-	data, random := randomBytes(300_000), p.newRand(0)
+	data, random := randomBytes(300_000), b.newRand(0)
 	for i := range tries {
 		id := newBlobID()
-		ctx, cancel := context.WithCancel(p.ctx)
+		ctx, cancel := context.WithCancel(b.ctx)
 		timer := time.AfterFunc(time.Duration(random.IntN(200*(i+1)))*time.Microsecond, cancel)
 		var err error
-		p.callWithTimeout("context canceled during Put", func() { err = a.Put(ctx, id, data, futureExpiry()) })
+		b.callWithTimeout("context canceled during Put", func() { err = s1.Put(ctx, id, data, futureExpiry()) })
 		timer.Stop()
 		cancel()
 		if err != nil {
-			p.wantBlobContextError("context canceled during Put", err, context.Canceled)
+			b.wantBlobContextError("context canceled during Put", err, context.Canceled)
 		}
-		got, gone := b.Get(p.ctx, id)
-		switch absent := errors.Is(gone, results.ErrNoBlob); {
-		case gone != nil && !absent:
-			p.errorf("after a canceled Put: Get: got error %q, want the blob or ErrNoBlob", gone)
+		got, getErr := s2.Get(b.ctx, id)
+		switch absent := errors.Is(getErr, results.ErrNoBlob); {
+		case getErr != nil && !absent:
+			b.errorf("after a canceled Put: Get: got error %q, want the blob or ErrNoBlob", getErr)
 		case err == nil && absent:
-			p.errorf("a canceled Put reported success but stored nothing")
+			b.errorf("a canceled Put reported success but stored nothing")
 		case !absent && !slices.Equal(got, data):
-			p.errorf("a canceled Put left a partial blob: %s", diffBytes(got, data))
+			b.errorf("a canceled Put left a partial blob: %s", diffBytes(got, data))
 		}
-		a.mustPut(id, data, futureExpiry()) // retry, as after a lost response
-		b.wantBlob("a retry of a canceled Put", id, data)
+		s1.mustPut(id, data, futureExpiry()) // retry, as after a lost response
+		s2.wantBlob("a retry of a canceled Put", id, data)
 	}
 }

@@ -18,13 +18,13 @@ func capabilityRules() []storeRule {
 
 // testCapabilitiesMatchMethods fails if a store has an optional method, such as Check, that its Describe does not
 // return. claimonce calls only the functions in [store.Capabilities], so that method would silently go unused.
-func testCapabilitiesMatchMethods(p *ruleTester) {
-	h := p.open()
-	p.wantCapabilities("before the first call", h.Store) // A client reads the capabilities when it is created.
+func testCapabilitiesMatchMethods(r *ruleTester) {
+	s := r.open()
+	r.wantCapabilities("before the first call", s.Store) // A client reads the capabilities when it is created.
 	key := newKey()
-	h.mustSwap(store.AbsentAt(fixedTime()), claimedRecord(key))
-	h.mustLoad(key)
-	p.wantCapabilities("after a write and a read", h.Store)
+	s.mustSwap(store.AbsentAt(fixedTime()), claimedRecord(key))
+	s.mustLoad(key)
+	r.wantCapabilities("after a write and a read", s.Store)
 }
 
 func (r *ruleTester) wantCapabilities(when string, s store.Store) {
@@ -39,7 +39,7 @@ func (r *ruleTester) wantCapabilities(when string, s store.Store) {
 		{"Size", caps.Size != nil},
 		{"InheritLogger", caps.InheritLogger != nil},
 	} {
-		if _, written := reflect.TypeOf(s).MethodByName(capability.name); written && !capability.set {
+		if _, hasMethod := reflect.TypeOf(s).MethodByName(capability.name); hasMethod && !capability.set {
 			r.errorf("%s: the store has a %s method, but Describe does not return it, so it would never be called",
 				when, capability.name)
 		}

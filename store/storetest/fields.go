@@ -28,77 +28,77 @@ func fieldRoundTripRules() []storeRule {
 }
 
 // roundTrip writes a record and reads it back through another handle, both with Load and from a conflict.
-func (r *ruleTester) roundTrip(what string, hs []assertingStore, rec store.Record) {
-	if current, err := hs[0].CompareAndSwap(r.ctx, rec.Key, store.AbsentAt(fixedTime()), rec); err != nil {
+func (r *ruleTester) roundTrip(what string, stores []assertingStore, rec store.Record) {
+	if current, err := stores[0].CompareAndSwap(r.ctx, rec.Key, store.AbsentAt(fixedTime()), rec); err != nil {
 		r.errorf("%s: CompareAndSwap on a new key: got error %v and revision %q, want success",
 			what, err, current.Revision)
 		return
 	}
-	hs[1].wantStored(what, rec.Key, rec)
-	hs[1].wantConflict(what, store.AtRevision(newRevision()), successorRecord(rec), rec)
+	stores[1].wantStored(what, rec.Key, rec)
+	stores[1].wantConflict(what, store.AtRevision(newRevision()), successorRecord(rec), rec)
 }
 
 func numberedText(n int) string { return fmt.Sprint("text ", n) }
 
-func testFieldsRoundTrip(p *ruleTester) {
-	hs := p.openStoreHandles(2)
-	p.roundTrip("all fields are set", hs, p.filledRecord("", numberedText))
+func testFieldsRoundTrip(r *ruleTester) {
+	stores := r.openStoreHandles(2)
+	r.roundTrip("all fields are set", stores, r.filledRecord("", numberedText))
 	for _, path := range fieldPaths("", reflect.TypeFor[store.Record]()) {
-		p.roundTrip("only "+path+" is set", hs, p.filledRecord(path, numberedText))
+		r.roundTrip("only "+path+" is set", stores, r.filledRecord(path, numberedText))
 	}
 }
 
-func testStatesRoundTrip(p *ruleTester) {
-	hs := p.openStoreHandles(2)
+func testStatesRoundTrip(r *ruleTester) {
+	stores := r.openStoreHandles(2)
 	for state := store.StateInProgress; state <= store.StateTerminated; state++ {
 		rec := claimedRecord(newKey())
 		rec.State = state
-		p.roundTrip(state.String(), hs, rec)
+		r.roundTrip(state.String(), stores, rec)
 	}
 	for mode := store.Rerun; mode <= store.NoRerun; mode++ {
 		rec := claimedRecord(newKey())
 		rec.Recovery.Mode = mode
-		p.roundTrip(mode.String(), hs, rec)
+		r.roundTrip(mode.String(), stores, rec)
 	}
 	for _, effect := range []store.UnknownEffect{store.UnknownEffectOpen, store.UnknownEffectResolved} {
 		rec := successorRecord(claimedRecord(newKey()))
 		rec.UnknownEffect = effect
-		p.roundTrip("UnknownEffect is "+string(effect), hs, rec)
+		r.roundTrip("UnknownEffect is "+string(effect), stores, rec)
 	}
 	for attention := range store.AttentionStepRejected << 1 {
 		rec := claimedRecord(newKey())
 		rec.State = store.StateRetryable
 		rec.Attention.Reasons = attention
 		rec.Attention.At = fixedTime().Add(time.Hour)
-		p.roundTrip(fmt.Sprint("attention flags ", attention), hs, rec)
+		r.roundTrip(fmt.Sprint("attention flags ", attention), stores, rec)
 		rec.Key = newKey()
 		rec.Attention.At = time.Time{}
-		p.roundTrip(fmt.Sprint("attention flags ", attention, " without a time"), hs, rec)
+		r.roundTrip(fmt.Sprint("attention flags ", attention, " without a time"), stores, rec)
 	}
 }
 
-func testNumbersRoundTrip(p *ruleTester) {
-	hs := p.openStoreHandles(2)
+func testNumbersRoundTrip(r *ruleTester) {
+	stores := r.openStoreHandles(2)
 	for _, n := range []int64{0, 1, 1 << 31, 1<<53 + 1, 1<<63 - 1, -1, -1 << 63} {
 		rec := completedRecord(newKey(), fixedTime())
 		rec.Lease.Fence = n
-		p.roundTrip(fmt.Sprint("the fence is ", n), hs, rec)
+		r.roundTrip(fmt.Sprint("the fence is ", n), stores, rec)
 	}
 	for _, d := range []time.Duration{0, time.Millisecond, 15 * 24 * time.Hour, 100 * 366 * 24 * time.Hour} {
 		rec := completedRecord(newKey(), fixedTime())
 		rec.Window = d
-		p.roundTrip(fmt.Sprint("the window is ", d), hs, rec)
+		r.roundTrip(fmt.Sprint("the window is ", d), stores, rec)
 	}
 	for _, n := range []int{-1, 0, 1, 255, 256, 1<<31 - 1} { // these fields stay small, so 31 bits are enough
 		rec := completedRecord(newKey(), fixedTime())
 		rec.Retry.Attempt, rec.Retry.Restarts, rec.Result.Status = n, n, n
 		rec.Downstream.VoidGeneration, rec.Downstream.KeyEpoch = n, n
-		p.roundTrip(fmt.Sprint("counters are ", n), hs, rec)
+		r.roundTrip(fmt.Sprint("counters are ", n), stores, rec)
 	}
 }
 
-func testTimesRoundTrip(p *ruleTester) {
-	hs := p.openStoreHandles(2)
+func testTimesRoundTrip(r *ruleTester) {
+	stores := r.openStoreHandles(2)
 	for _, at := range []time.Time{
 		time.Date(1970, 1, 1, 0, 0, 1, 0, time.UTC), time.Date(2016, 12, 31, 23, 59, 59, 999_000_000, time.UTC),
 		time.Date(2038, 1, 19, 3, 14, 8, 1_000_000, time.UTC),
@@ -108,7 +108,7 @@ func testTimesRoundTrip(p *ruleTester) {
 		rec.Lease.LockedUntil, rec.Lease.HeartbeatAt, rec.Reconcile.Until, rec.Attention.At = at, at, at, at
 		rec.Retry.FirstAttemptAt, rec.CreatedAt, rec.Lease.ClaimedAt, rec.Steps[0].StartedAt = at, at, at, at
 		rec.Retry.UnavailableSince, rec.Downstream.KeyExpiresAt, rec.DecidedAt, rec.EndedAt = at, at, at, at
-		p.roundTrip(at.Format(time.RFC3339Nano), hs, rec)
+		r.roundTrip(at.Format(time.RFC3339Nano), stores, rec)
 	}
 }
 
@@ -124,24 +124,24 @@ func edgeCaseStrings() []string {
 	}
 }
 
-func testStringsRoundTrip(p *ruleTester) {
-	hs := p.openStoreHandles(2)
-	odd := edgeCaseStrings()
-	for i, s := range odd {
-		all := p.filledRecord("", func(n int) string { return odd[(i+n)%len(odd)] + strconv.Itoa(n) })
-		all.Lease.Fence = 0 // large numbers are tested by a separate rule
-		p.roundTrip("string fields set to edge cases such as "+formatValue(reflect.ValueOf(s)), hs, all)
+func testStringsRoundTrip(r *ruleTester) {
+	stores := r.openStoreHandles(2)
+	edgeCases := edgeCaseStrings()
+	for i, s := range edgeCases {
+		filled := r.filledRecord("", func(n int) string { return edgeCases[(i+n)%len(edgeCases)] + strconv.Itoa(n) })
+		filled.Lease.Fence = 0 // large numbers are tested by a separate rule
+		r.roundTrip("string fields set to edge cases such as "+formatValue(reflect.ValueOf(s)), stores, filled)
 
 		rec := completedRecord(newKey(), fixedTime())
 		rec.Reason, rec.Result.ContentType, rec.Result.Body, rec.Steps[0].Name = s, s, []byte(s), s
 		rec.EndedBy, rec.Steps[1].ProviderID, rec.Steps[0].DeclineReason = s, s, s
 		rec.Result.Headers = map[string]string{s: s, "X": s, "etag": "1", "ETag": "2"}
-		p.roundTrip("string fields set to "+formatValue(reflect.ValueOf(s)), hs, rec)
+		r.roundTrip("string fields set to "+formatValue(reflect.ValueOf(s)), stores, rec)
 	}
 }
 
-func testStepsRoundTrip(p *ruleTester) {
-	hs := p.openStoreHandles(2)
+func testStepsRoundTrip(r *ruleTester) {
+	stores := r.openStoreHandles(2)
 	for what, n := range map[string]int{"an empty list": 0, "one": 1, "two with the same name": 2, "many": 60} {
 		rec := claimedRecord(newKey())
 		rec.Steps = make([]store.Step, n)
@@ -152,11 +152,11 @@ func testStepsRoundTrip(p *ruleTester) {
 				DeclineReason: strings.Repeat("y", i%4),
 			}
 		}
-		p.roundTrip("steps: "+what, hs, rec)
+		r.roundTrip("steps: "+what, stores, rec)
 	}
 	rec := claimedRecord(newKey())
 	rec.Steps = []store.Step{{}, {State: store.StepNotStarted}}
-	p.roundTrip("steps without a name or time", hs, rec)
+	r.roundTrip("steps without a name or time", stores, rec)
 }
 
 // A recordFieldFiller sets every field of a record to a distinct value. It uses reflection so that new fields are

@@ -38,8 +38,8 @@ const (
 
 // A callHistory records the calls that workers made on a few keys.
 type callHistory struct {
-	p    *ruleTester
-	keys []store.Key
+	tester *ruleTester
+	keys   []store.Key
 	// ticks is a logical clock that orders the starts and ends of calls. A real clock could give many calls the same
 	// timestamp (all of them, under synctest), and each unordered pair doubles the search space.
 	ticks atomic.Int64
@@ -49,15 +49,15 @@ type callHistory struct {
 	firstSeen       map[string]int64        // when each revision was first seen
 	calls           map[store.Key][]porcupine.Operation
 	unknownOutcomes int
-	failure         error // most recent error from a call with an unknown outcome
+	lastErr         error // most recent error from a call with an unknown outcome
 }
 
-func testLinearizable(p *ruleTester) {
+func testLinearizable(r *ruleTester) {
 	loads := 0
-	var failure error
+	var lastErr error
 	for n := range numHistories {
 		h := &callHistory{
-			p:         p,
+			tester:    r,
 			written:   map[string]store.Record{},
 			firstSeen: map[string]int64{},
 			calls:     map[store.Key][]porcupine.Operation{},
@@ -65,32 +65,32 @@ func testLinearizable(p *ruleTester) {
 		for range keysPerHistory {
 			h.keys = append(h.keys, newKey())
 		}
-		hs := p.openStoreHandles(4)
+		stores := r.openStoreHandles(4)
 		start := newBarrier(historyWorkers)
 		var wg sync.WaitGroup
 		for i := range historyWorkers {
 			wg.Go(func() {
 				start.wait()
-				h.runWorker(i, hs[i%len(hs)], p.newRand(n*historyWorkers+i))
+				h.runWorker(i, stores[i%len(stores)], r.newRand(n*historyWorkers+i))
 			})
 		}
 		wg.Wait()
-		failure = h.failure
+		lastErr = h.lastErr
 		for _, key := range h.keys {
 			h.checkLinearizable(key)
 			for _, op := range h.calls[key] {
-				if a, ok := op.Output.(callResult); ok && a.kind == resultLoaded {
+				if res, ok := op.Output.(callResult); ok && res.kind == resultLoaded {
 					loads++
 				}
 			}
 		}
-		if len(p.problems()) > 0 {
+		if len(r.problems()) > 0 {
 			return // one failed history, with its diagram, is enough
 		}
 	}
 	if loads == 0 { // failed loads are left out of the history, so a broken Load would otherwise pass
-		p.errorf("no Load succeeded in %d histories, so Load is untested; one call failed with: %v",
-			numHistories, failure)
+		r.errorf("no Load succeeded in %d histories, so Load is untested; one call failed with: %v",
+			numHistories, lastErr)
 	}
 }
 
@@ -102,25 +102,25 @@ func (h *callHistory) runWorker(worker int, records assertingStore, random *rand
 		c, rec := h.chooseCall(random, key, seen[key])
 		ctx, cancel := h.randomlyCanceledContext(random)
 		called := h.ticks.Add(1)
-		a, shown, err := performCall(ctx, records, key, c, rec)
+		res, got, err := performCall(ctx, records, key, c, rec)
 		returned := h.ticks.Add(1)
-		if a.kind != resultUnknown {
-			h.wantAsWritten(shown, a)
-			seen[key] = append(seen[key], a.revision)
+		if res.kind != resultUnknown {
+			h.wantAsWritten(got, res)
+			seen[key] = append(seen[key], res.revision)
 		} else if ctx.Err() == nil {
 			h.recordFailure(err)
 		}
 		cancel()
-		h.recordCall(worker, key, c, a, called, returned)
+		h.recordCall(worker, key, c, res, called, returned)
 	}
 }
 
 // randomlyCanceledContext returns a context that occasionally times out during the call.
 func (h *callHistory) randomlyCanceledContext(random *rand.Rand) (context.Context, context.CancelFunc) {
 	if random.IntN(20) > 0 {
-		return h.p.ctx, func() {}
+		return h.tester.ctx, func() {}
 	}
-	return context.WithTimeout(h.p.ctx, time.Duration(random.IntN(1000))*time.Microsecond)
+	return context.WithTimeout(h.tester.ctx, time.Duration(random.IntN(1000))*time.Microsecond)
 }
 
 // chooseCall picks the next call. It prefers a swap at the latest revision seen, which is likely to succeed.
@@ -155,18 +155,18 @@ func performCall(
 	ctx context.Context, records assertingStore, key store.Key, c modelCall, rec store.Record,
 ) (callResult, store.Record, error) {
 	if !c.isSwap {
-		shown, err := records.Load(ctx, key)
+		got, err := records.Load(ctx, key)
 		if err != nil {
 			return callResult{kind: resultUnknown}, store.Record{}, err
 		}
-		return callResult{kind: resultLoaded, revision: shown.Revision}, shown, nil
+		return callResult{kind: resultLoaded, revision: got.Revision}, got, nil
 	}
-	shown, err := records.CompareAndSwap(ctx, key, c.precondition, rec)
+	got, err := records.CompareAndSwap(ctx, key, c.precondition, rec)
 	switch {
 	case err == nil:
 		return callResult{kind: resultSwapped, revision: rec.Revision}, rec, nil
 	case errors.Is(err, store.ErrConflict):
-		return callResult{kind: resultConflict, revision: shown.Revision}, shown, err
+		return callResult{kind: resultConflict, revision: got.Revision}, got, err
 	}
 	return callResult{kind: resultUnknown}, store.Record{}, err
 }
@@ -174,47 +174,47 @@ func performCall(
 func (h *callHistory) recordFailure(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.failure = err
+	h.lastErr = err
 }
 
 // wantAsWritten checks that a returned record equals the one written under its revision.
-func (h *callHistory) wantAsWritten(shown store.Record, a callResult) {
+func (h *callHistory) wantAsWritten(got store.Record, res callResult) {
 	h.mu.Lock()
-	want, ok := h.written[a.revision]
+	want, ok := h.written[res.revision]
 	h.mu.Unlock()
-	if !ok && a.revision != "" {
-		h.p.errorf("got revision %q, which was never written", a.revision)
-	} else if d := diffRecords(shown, want); d != "" {
-		h.p.errorf("revision %q differs from what was written: %s", a.revision, d)
+	if !ok && res.revision != "" {
+		h.tester.errorf("got revision %q, which was never written", res.revision)
+	} else if d := diffRecords(got, want); d != "" {
+		h.tester.errorf("revision %q differs from what was written: %s", res.revision, d)
 	}
 }
 
 // recordCall adds a call to the history. A swap with an unknown outcome gets no end time, because its write may still
 // be applied. It also gets its own client ID, because it overlaps the same worker's later calls.
-func (h *callHistory) recordCall(worker int, key store.Key, c modelCall, a callResult, called, returned int64) {
+func (h *callHistory) recordCall(worker int, key store.Key, c modelCall, res callResult, called, returned int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	c.start, c.end = called, returned
-	if a.kind == resultUnknown {
+	if res.kind == resultUnknown {
 		if !c.isSwap {
 			return
 		}
 		worker = historyWorkers + h.unknownOutcomes
 		c.end = math.MaxInt64
 		h.unknownOutcomes++
-	} else if first, ok := h.firstSeen[a.revision]; !ok || returned < first {
-		h.firstSeen[a.revision] = returned
+	} else if first, ok := h.firstSeen[res.revision]; !ok || returned < first {
+		h.firstSeen[res.revision] = returned
 	}
 	// With ReadsAfterConflict, the store fetches the conflicting record in a second request. Another write can happen
 	// in between, so the rejection and the read are modeled as two calls.
-	if a.kind == resultConflict && h.p.harness.ReadsAfterConflict && a.revision != c.next.revision {
+	if res.kind == resultConflict && h.tester.harness.ReadsAfterConflict && res.revision != c.next.revision {
 		read := modelCall{start: c.start, end: c.end}
-		h.calls[key] = append(h.calls[key], read.toPorcupineOperation(worker, callResult{resultLoaded, a.revision}))
-		a = callResult{kind: resultConflictThenRead}
+		h.calls[key] = append(h.calls[key], read.toPorcupineOperation(worker, callResult{resultLoaded, res.revision}))
+		res = callResult{kind: resultConflictThenRead}
 	}
-	h.calls[key] = append(h.calls[key], c.toPorcupineOperation(worker, a))
+	h.calls[key] = append(h.calls[key], c.toPorcupineOperation(worker, res))
 }
 
-func (c modelCall) toPorcupineOperation(worker int, a callResult) porcupine.Operation {
-	return porcupine.Operation{ClientId: worker, Input: c, Call: c.start, Output: a, Return: c.end}
+func (c modelCall) toPorcupineOperation(worker int, res callResult) porcupine.Operation {
+	return porcupine.Operation{ClientId: worker, Input: c, Call: c.start, Output: res, Return: c.end}
 }

@@ -105,36 +105,36 @@ func confusableKeys(k string) []store.Key {
 	return keys
 }
 
-func testIDsUnambiguous(p *ruleTester) { p.wantKeysDistinct(confusableKeys("k" + rand.Text() + "k")) }
+func testIDsUnambiguous(r *ruleTester) { r.wantKeysDistinct(confusableKeys("k" + rand.Text() + "k")) }
 
 // testRandomIDs builds keys by splitting one random string, full of separators, into three parts at varying positions.
-func testRandomIDs(p *ruleTester) {
+func testRandomIDs(r *ruleTester) {
 	const alphabet = "aA01:/#|,\\%._- \x00"
-	random := p.newRand(0)
+	random := r.newRand(0)
 	var text strings.Builder
 	for range 14 {
 		text.WriteByte(alphabet[random.IntN(len(alphabet))])
 	}
 	var keys []store.Key
-	own, s := rand.Text(), text.String()
+	suffix, s := rand.Text(), text.String()
 	for tenant := range 8 {
 		for end := tenant + 1; end < min(tenant+8, len(s)); end++ {
-			keys = append(keys, store.Key{Tenant: s[:tenant], Operation: s[tenant:end], ID: s[end:] + own})
+			keys = append(keys, store.Key{Tenant: s[:tenant], Operation: s[tenant:end], ID: s[end:] + suffix})
 		}
 	}
-	p.wantKeysDistinct(keys)
+	r.wantKeysDistinct(keys)
 }
 
 // wantKeysDistinct writes a record under each key, then checks that each is still there.
 func (r *ruleTester) wantKeysDistinct(keys []store.Key) {
-	hs := r.openStoreHandles(2)
+	stores := r.openStoreHandles(2)
 	recs := map[store.Key]store.Record{}
 	for _, key := range keys {
-		if _, again := recs[key]; again {
+		if _, seen := recs[key]; seen {
 			r.fatalf("storetest generated the key %s twice", formatKey(key))
 		}
 		rec := claimedRecord(key)
-		current, err := hs[0].CompareAndSwap(r.ctx, key, store.AbsentAt(fixedTime()), rec)
+		current, err := stores[0].CompareAndSwap(r.ctx, key, store.AbsentAt(fixedTime()), rec)
 		switch {
 		case errors.Is(err, store.ErrConflict):
 			r.errorf("key %s is new, but collides with the record of key %s", formatKey(key), formatKey(current.Key))
@@ -146,7 +146,7 @@ func (r *ruleTester) wantKeysDistinct(keys []store.Key) {
 		recs[key] = rec
 	}
 	for key, rec := range recs {
-		if d := diffRecords(hs[1].mustLoad(key), rec); d != "" {
+		if d := diffRecords(stores[1].mustLoad(key), rec); d != "" {
 			r.errorf("key %s: Load returned a different record: %s", formatKey(key), d)
 		}
 	}
@@ -155,25 +155,25 @@ func (r *ruleTester) wantKeysDistinct(keys []store.Key) {
 // formatKey formats a key in full, which is safe for test keys.
 func formatKey(k store.Key) string { return fmt.Sprintf("(%q, %q, %q)", k.Tenant, k.Operation, k.ID) }
 
-func testInvalidUTF8Keys(p *ruleTester) {
-	h := p.open()
-	own := rand.Text()
+func testInvalidUTF8Keys(r *ruleTester) {
+	s := r.open()
+	suffix := rand.Text()
 	for _, bad := range []string{"\xff", "\xfe", "caf\xe9", "\xed\xa0\x80", "\xc0\xaf", "\xf0\x9f"} {
 		for _, key := range []store.Key{
-			{Tenant: "acme", Operation: "refund", ID: bad + own},
-			{Tenant: bad, Operation: "refund", ID: own},
-			{Tenant: "acme", Operation: bad, ID: own},
+			{Tenant: "acme", Operation: "refund", ID: bad + suffix},
+			{Tenant: bad, Operation: "refund", ID: suffix},
+			{Tenant: "acme", Operation: bad, ID: suffix},
 		} {
 			rec := claimedRecord(key)
-			_, err := h.CompareAndSwap(p.ctx, key, store.AbsentAt(fixedTime()), rec)
-			stored, loadErr := h.Load(p.ctx, key)
+			_, err := s.CompareAndSwap(r.ctx, key, store.AbsentAt(fixedTime()), rec)
+			stored, loadErr := s.Load(r.ctx, key)
 			switch {
 			case err == nil && loadErr == nil:
 				if d := diffRecords(stored, rec); d != "" {
-					p.errorf("key %s did not round-trip: %s", formatKey(key), d)
+					r.errorf("key %s did not round-trip: %s", formatKey(key), d)
 				}
 			case !errors.Is(err, store.ErrMalformedKey) || !errors.Is(loadErr, store.ErrMalformedKey):
-				p.errorf("key %s: got error %v from CompareAndSwap and %v from Load, "+
+				r.errorf("key %s: got error %v from CompareAndSwap and %v from Load, "+
 					"want both nil or both ErrMalformedKey",
 					formatKey(key), err, loadErr)
 			}
@@ -181,21 +181,21 @@ func testInvalidUTF8Keys(p *ruleTester) {
 	}
 }
 
-func testWrongKeyRejected(p *ruleTester) {
-	h := p.open()
-	one, another := newKey(), newKey()
+func testWrongKeyRejected(r *ruleTester) {
+	s := r.open()
+	ownKey, otherKey := newKey(), newKey()
 	for what, key := range map[string]store.Key{
-		"another ID": another, "another tenant": {Tenant: "evil", Operation: one.Operation, ID: one.ID},
-		"no tenant": {Operation: one.Operation, ID: one.ID},
+		"another ID": otherKey, "another tenant": {Tenant: "evil", Operation: ownKey.Operation, ID: ownKey.ID},
+		"no tenant": {Operation: ownKey.Operation, ID: ownKey.ID},
 	} {
-		_, err := h.CompareAndSwap(p.ctx, key, store.AbsentAt(fixedTime()), claimedRecord(one))
+		_, err := s.CompareAndSwap(r.ctx, key, store.AbsentAt(fixedTime()), claimedRecord(ownKey))
 		if err == nil || errors.Is(err, store.ErrConflict) {
-			p.errorf("CompareAndSwap under a key that does not match the record's (%s): got error %v, "+
+			r.errorf("CompareAndSwap under a key that does not match the record's (%s): got error %v, "+
 				"want one that is not a conflict",
 				what, err)
 		}
-		h.wantStored("the key argument, after a key mismatch", key, store.Record{})
-		h.wantStored("the record's own key, after a key mismatch", one, store.Record{})
+		s.wantStored("the key argument, after a key mismatch", key, store.Record{})
+		s.wantStored("the record's own key, after a key mismatch", ownKey, store.Record{})
 	}
-	h.mustSwap(store.AbsentAt(fixedTime()), claimedRecord(one)) // the record must be accepted under its own key
+	s.mustSwap(store.AbsentAt(fixedTime()), claimedRecord(ownKey)) // the record must be accepted under its own key
 }

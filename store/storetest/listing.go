@@ -37,33 +37,33 @@ func listingRules() []storeRule {
 
 // listAllPages reads every page and returns the records whose keys are in own, ignoring any others in the table.
 func (r *ruleTester) listAllPages(
-	what string, own map[store.Key]store.Record, page func(page string) (store.Page, error),
+	what string, own map[store.Key]store.Record, list func(cursor string) (store.Page, error),
 ) (found []store.Record) {
-	const most = 100_000
-	for next, n := "", 0; ; n++ {
-		got, err := page(next)
+	const maxPages = 100_000
+	for cursor, n := "", 0; ; n++ {
+		page, err := list(cursor)
 		if err != nil {
 			r.fatalf("%s: got error %q, want a page", what, err)
 		}
-		for _, rec := range got.Records {
+		for _, rec := range page.Records {
 			if _, ok := own[rec.Key]; ok {
 				found = append(found, rec)
 			}
 		}
-		if next = got.NextCursor; next == "" {
+		if cursor = page.NextCursor; cursor == "" {
 			return found
 		}
-		if n == most {
-			r.fatalf("%s: the listing did not end after %d pages", what, most)
+		if n == maxPages {
+			r.fatalf("%s: the listing did not end after %d pages", what, maxPages)
 		}
 	}
 }
 
 // eventually retries a check for a while, because listings may lag behind writes.
-func (r *ruleTester) eventually(look func() string) {
-	wrong := ""
+func (r *ruleTester) eventually(check func() string) {
+	problem := ""
 	for wait := 20 * time.Millisecond; wait < time.Second; wait *= 2 {
-		if wrong = look(); wrong == "" {
+		if problem = check(); problem == "" {
 			return
 		}
 		t := time.NewTimer(wait)
@@ -74,25 +74,25 @@ func (r *ruleTester) eventually(look func() string) {
 			r.fatalf("%v", r.ctx.Err())
 		}
 	}
-	r.fatalf("%s", wrong)
+	r.fatalf("%s", problem)
 }
 
 // diffListed checks that each expected record was found exactly once.
 func diffListed(
 	what string, found []store.Record, own map[store.Key]store.Record, want func(store.Record) bool,
 ) string {
-	times := map[store.Key]int{}
+	counts := map[store.Key]int{}
 	for _, rec := range found {
-		times[rec.Key]++
+		counts[rec.Key]++
 	}
 	for key, rec := range own {
 		n := 0
 		if want(rec) {
 			n = 1
 		}
-		if times[key] != n {
+		if counts[key] != n {
 			return fmt.Sprintf("%s: a record in state %v, Attention.Reasons %d, appears %d times, want %d",
-				what, rec.State, rec.Attention.Reasons, times[key], n)
+				what, rec.State, rec.Attention.Reasons, counts[key], n)
 		}
 	}
 	return ""
@@ -102,19 +102,19 @@ func diffListed(
 // and just after fixedTime.
 func recordsToList() map[store.Key]store.Record {
 	own := map[store.Key]store.Record{}
-	for _, by := range []time.Duration{-time.Millisecond, 0, time.Millisecond} {
+	for _, offset := range []time.Duration{-time.Millisecond, 0, time.Millisecond} {
 		for state := store.StateInProgress; state <= store.StateTerminated; state++ {
 			for attention := range store.AttentionReason(3) {
 				rec := completedRecord(newKey(), fixedTime())
 				rec.State = state
 				rec.Attention.Reasons = attention
-				rec.Lease.LockedUntil, rec.Attention.At = fixedTime().Add(by), fixedTime().Add(by)
+				rec.Lease.LockedUntil, rec.Attention.At = fixedTime().Add(offset), fixedTime().Add(offset)
 				if state == store.StateRetryable {
 					rec.Retry.UnavailableSince = fixedTime().Add(-time.Hour)
 				}
 				rec.Result.Body = randomBytes(100 + 3000*int(attention%2))
 				rec.Outbox.Count = 1
-				if by == 0 {
+				if offset == 0 {
 					rec.Outbox.SentAt = fixedTime()
 				}
 				rec.Outbox.Indexed = rec.HasUnsentMessages() && attention == 0
@@ -132,24 +132,24 @@ func (s assertingStore) putAll(own map[store.Key]store.Record) {
 	}
 }
 
-func testListsAttention(p *ruleTester) {
-	hs := p.openStoreHandles(2)
-	l := hs[1].Describe()
-	if l.List == nil {
+func testListsAttention(r *ruleTester) {
+	stores := r.openStoreHandles(2)
+	caps := stores[1].Describe()
+	if caps.List == nil {
 		return
 	}
 	own := recordsToList()
-	hs[0].putAll(own)
+	stores[0].putAll(own)
 	for _, q := range []store.Query{
 		{}, {Limit: 1}, {Limit: 5}, {Unknown: true}, {Unknown: true, Limit: 1}, {DueBy: fixedTime(), Limit: 5},
 	} {
 		what := fmt.Sprintf("the attention list, at most %d per page, only unknown outcomes: %t, only due ones: %t",
 			q.Limit, q.Unknown, !q.DueBy.IsZero())
 		q.Attention = true
-		look := func() string {
-			found := p.listAllPages(what, own, func(page string) (store.Page, error) {
-				q.Cursor = page
-				return l.List(p.ctx, q)
+		check := func() string {
+			found := r.listAllPages(what, own, func(cursor string) (store.Page, error) {
+				q.Cursor = cursor
+				return caps.List(r.ctx, q)
 			})
 			for _, rec := range found {
 				if !rec.Attention.At.Equal(own[rec.Key].Attention.At) {
@@ -162,32 +162,32 @@ func testListsAttention(p *ruleTester) {
 			}
 			return diffListed(what, found, own, q.Matches)
 		}
-		p.eventually(look)
+		r.eventually(check)
 	}
 	for key, rec := range own { // clear each record's attention reasons
-		n := rec.Clone()
-		n.Revision = newRevision()
-		n.Attention.Reasons = 0
-		n.Retry.UnavailableSince = time.Time{}
-		hs[0].mustSwap(store.AtRevision(rec.Revision), n)
-		own[key] = n
+		next := rec.Clone()
+		next.Revision = newRevision()
+		next.Attention.Reasons = 0
+		next.Retry.UnavailableSince = time.Time{}
+		stores[0].mustSwap(store.AtRevision(rec.Revision), next)
+		own[key] = next
 	}
-	p.eventually(func() string {
-		found := p.listAllPages("the attention list", own, func(page string) (store.Page, error) {
-			return l.List(p.ctx, store.Query{Attention: true, Cursor: page})
+	r.eventually(func() string {
+		found := r.listAllPages("the attention list", own, func(cursor string) (store.Page, error) {
+			return caps.List(r.ctx, store.Query{Attention: true, Cursor: cursor})
 		})
 		return diffListed("the attention list, after all were resolved", found, own, store.Record.MayNeedAttention)
 	})
 }
 
-func testScan(p *ruleTester) {
-	hs := p.openStoreHandles(2)
-	s := hs[1].Describe()
-	if s.List == nil {
+func testScan(r *ruleTester) {
+	stores := r.openStoreHandles(2)
+	caps := stores[1].Describe()
+	if caps.List == nil {
 		return
 	}
 	own := recordsToList()
-	hs[0].putAll(own)
+	stores[0].putAll(own)
 	for i, q := range []store.Query{
 		{LockedBefore: fixedTime()},
 		{WaitingSince: fixedTime(), TotalSegments: 3},
@@ -205,12 +205,12 @@ func testScan(p *ruleTester) {
 		{Full: true, States: []store.State{store.StateCompleted, store.StateFailed, store.StateTerminated}},
 	} {
 		what := fmt.Sprintf("Scan %d, %d segments, at most %d per page", i, max(q.TotalSegments, 1), q.Limit)
-		p.eventually(func() string {
+		r.eventually(func() string {
 			var found []store.Record
 			for segment := range max(q.TotalSegments, 1) {
-				found = append(found, p.listAllPages(what, own, func(page string) (store.Page, error) {
-					q.Segment, q.Cursor = segment, page
-					return s.List(p.ctx, q)
+				found = append(found, r.listAllPages(what, own, func(cursor string) (store.Page, error) {
+					q.Segment, q.Cursor = segment, cursor
+					return caps.List(r.ctx, q)
 				})...)
 			}
 			if slices.ContainsFunc(found, func(rec store.Record) bool { return (rec.Result != nil) != q.Full }) {

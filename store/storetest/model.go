@@ -62,9 +62,9 @@ func casRegisterModel(tries []modelCall) porcupine.Model {
 			from, _ := state.(keyStateAtTick)
 			in, _ := input.(modelCall)
 			out, _ := output.(callResult)
-			for _, at := range from.reachableStates(tries, in.end) {
-				if ok, after := applyCallToModel(at.modelKeyState, in, out); ok {
-					next = append(next, keyStateAtTick{after, max(at.tick, in.start)})
+			for _, s := range from.reachableStates(tries, in.end) {
+				if ok, after := applyCallToModel(s.modelKeyState, in, out); ok {
+					next = append(next, keyStateAtTick{after, max(s.tick, in.start)})
 				}
 			}
 			return next
@@ -88,9 +88,9 @@ func (s keyStateAtTick) reachableStates(tries []modelCall, last int64) []keyStat
 	all := []keyStateAtTick{s}
 	for i := 0; i < len(all); i++ {
 		for _, try := range tries {
-			if at := all[i]; at.tick <= try.end && try.start <= last &&
-				preconditionMet(try.precondition, at.modelKeyState) {
-				if next := (keyStateAtTick{try.next, max(at.tick, try.start)}); !slices.Contains(all, next) {
+			if from := all[i]; from.tick <= try.end && try.start <= last &&
+				preconditionMet(try.precondition, from.modelKeyState) {
+				if next := (keyStateAtTick{try.next, max(from.tick, try.start)}); !slices.Contains(all, next) {
 					all = append(all, next)
 				}
 			}
@@ -123,11 +123,11 @@ func applyCallToModel(s modelKeyState, in modelCall, out callResult) (ok bool, a
 	return false, s
 }
 
-func preconditionMet(e store.Precondition, s modelKeyState) bool {
-	if revision, ok := e.Revision(); ok {
+func preconditionMet(p store.Precondition, s modelKeyState) bool {
+	if revision, ok := p.Revision(); ok {
 		return s.revision == revision
 	}
-	return s.revision == "" || s.expires != 0 && s.expires <= e.ExpiredBy()
+	return s.revision == "" || s.expires != 0 && s.expires <= p.ExpiredBy()
 }
 
 func describeCall(input, output any) string {
@@ -161,49 +161,49 @@ func shortRevision(revision string) string {
 // confirmObservedWrites marks a swap with an unknown outcome as successful if another call observed its write, and sets
 // its end time to that observation. It returns the number of outcomes that remain unknown, each of which can double the
 // search space.
-func (h *callHistory) confirmObservedWrites(ops []porcupine.Operation) (open int) {
+func (h *callHistory) confirmObservedWrites(ops []porcupine.Operation) (unknown int) {
 	for i, op := range ops {
 		c, isCall := op.Input.(modelCall)
-		a, isResponse := op.Output.(callResult)
-		if first, ok := h.firstSeen[c.next.revision]; ok && isCall && isResponse && a.kind == resultUnknown {
+		res, isResponse := op.Output.(callResult)
+		if first, ok := h.firstSeen[c.next.revision]; ok && isCall && isResponse && res.kind == resultUnknown {
 			c.end = first
 			ops[i] = c.toPorcupineOperation(op.ClientId, callResult{kind: resultSwapped, revision: c.next.revision})
-		} else if isResponse && a.kind == resultUnknown {
-			open++
+		} else if isResponse && res.kind == resultUnknown {
+			unknown++
 		}
 	}
-	return open
+	return unknown
 }
 
 // checkLinearizable looks for an order of the calls that explains all responses.
 func (h *callHistory) checkLinearizable(key store.Key) {
-	const patience, maxOpen = 20 * time.Second, 14
+	const timeout, maxUnknown = 20 * time.Second, 14
 	// Build the model first, because confirmObservedWrites sets an end time on calls that may still be retried.
 	m := casRegisterModel(h.possibleUnackedWrites(h.calls[key]))
-	if open := h.confirmObservedWrites(h.calls[key]); open > maxOpen {
-		h.p.errorf("%d of %d calls have an unknown outcome, "+
+	if unknown := h.confirmObservedWrites(h.calls[key]); unknown > maxUnknown {
+		h.tester.errorf("%d of %d calls have an unknown outcome, "+
 			"which is too many to check linearizability; one error is: %v",
-			open, len(h.calls[key]), h.failure)
+			unknown, len(h.calls[key]), h.lastErr)
 		return
 	}
-	if h.p.harness.RetriesCalls { // possibleUnackedWrites already covers the calls with unknown outcomes.
+	if h.tester.harness.RetriesCalls { // possibleUnackedWrites already covers the calls with unknown outcomes.
 		h.calls[key] = slices.DeleteFunc(h.calls[key], func(op porcupine.Operation) bool {
 			return op.Output == callResult{kind: resultUnknown}
 		})
 	}
-	result, info := porcupine.CheckOperationsVerbose(m, h.calls[key], patience)
+	result, info := porcupine.CheckOperationsVerbose(m, h.calls[key], timeout)
 	switch result {
 	case porcupine.Ok:
 	case porcupine.Unknown:
-		h.p.errorf("the linearizability check of %d calls timed out after %v", len(h.calls[key]), patience)
+		h.tester.errorf("the linearizability check of %d calls timed out after %v", len(h.calls[key]), timeout)
 	case porcupine.Illegal:
-		path := filepath.Join(cmp.Or(h.p.harness.artifactDir, os.TempDir()),
+		path := filepath.Join(cmp.Or(h.tester.harness.artifactDir, os.TempDir()),
 			"storetest-history-"+rand.Text()[:8]+".html")
-		picture := "see the diagram in " + path
+		hint := "see the diagram in " + path
 		if err := porcupine.VisualizePath(m, info, path); err != nil {
-			picture = fmt.Sprintf("cannot draw its diagram: %v", err)
+			hint = fmt.Sprintf("cannot draw its diagram: %v", err)
 		}
-		h.p.errorf("a history of %d calls is not linearizable; %s", len(h.calls[key]), picture)
+		h.tester.errorf("a history of %d calls is not linearizable; %s", len(h.calls[key]), hint)
 	}
 }
 
@@ -211,13 +211,14 @@ func (h *callHistory) checkLinearizable(key store.Key) {
 func (h *callHistory) possibleUnackedWrites(ops []porcupine.Operation) (tries []modelCall) {
 	for _, op := range ops {
 		c, _ := op.Input.(modelCall)
-		a, _ := op.Output.(callResult)
-		_, shown := h.firstSeen[c.next.revision]
+		res, _ := op.Output.(callResult)
+		_, seen := h.firstSeen[c.next.revision]
 		// A swap that returned a conflict may have been applied by an earlier attempt and then overwritten. However, a
 		// record that never expires can be overwritten only by a caller that knows its revision, so if no call saw that
 		// revision, the swap was never applied.
-		neverStored := (a.kind == resultConflict || a.kind == resultConflictThenRead) && !shown && c.next.expires == 0
-		if h.p.harness.RetriesCalls && c.isSwap && !neverStored {
+		neverStored := (res.kind == resultConflict || res.kind == resultConflictThenRead) &&
+			!seen && c.next.expires == 0
+		if h.tester.harness.RetriesCalls && c.isSwap && !neverStored {
 			tries = append(tries, c)
 		}
 	}

@@ -35,13 +35,13 @@ type ruleAbortPanic struct{}
 
 // errorf records a problem, up to a limit. It is safe for concurrent use.
 func (r *ruleTester) errorf(format string, args ...any) {
-	const enough = 10
+	const maxViolations = 10
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch len(r.violations) {
-	case enough:
+	case maxViolations:
 		r.violations = append(r.violations, "… and more")
-	case enough + 1:
+	case maxViolations + 1:
 	default:
 		r.violations = append(r.violations, fmt.Sprintf(format, args...))
 	}
@@ -54,14 +54,14 @@ func (r *ruleTester) fatalf(format string, args ...any) {
 }
 
 // runRule runs a rule and returns its problems, even if the rule aborts.
-func (r *ruleTester) runRule(rule func()) (found []string) {
+func (r *ruleTester) runRule(rule func()) (problems []string) {
 	defer func() {
 		switch cause := recover().(type) {
 		case nil, ruleAbortPanic:
 		default:
 			r.errorf("panic: %v\n%s", cause, debug.Stack())
 		}
-		found = r.problems()
+		problems = r.problems()
 	}()
 	rule()
 	return nil
@@ -77,7 +77,7 @@ func (r *ruleTester) problems() []string {
 type assertingStore struct {
 	store.Store
 
-	p *ruleTester
+	tester *ruleTester
 }
 
 func (r *ruleTester) open() assertingStore {
@@ -99,16 +99,16 @@ func (r *ruleTester) openStoreHandles(n int) []assertingStore {
 
 // mustSwap calls CompareAndSwap and aborts the rule if it fails.
 func (s assertingStore) mustSwap(expect store.Precondition, next store.Record) {
-	if _, err := s.CompareAndSwap(s.p.ctx, next.Key, expect, next); err != nil {
-		s.p.fatalf("CompareAndSwap %s, expecting %s: got error %q, want success",
+	if _, err := s.CompareAndSwap(s.tester.ctx, next.Key, expect, next); err != nil {
+		s.tester.fatalf("CompareAndSwap %s, expecting %s: got error %q, want success",
 			next.Key, formatPrecondition(expect), err)
 	}
 }
 
 func (s assertingStore) mustLoad(key store.Key) store.Record {
-	rec, err := s.Load(s.p.ctx, key)
+	rec, err := s.Load(s.tester.ctx, key)
 	if err != nil {
-		s.p.fatalf("Load %s: got error %q, want a record", key, err)
+		s.tester.fatalf("Load %s: got error %q, want a record", key, err)
 	}
 	return rec
 }
@@ -116,28 +116,28 @@ func (s assertingStore) mustLoad(key store.Key) store.Record {
 // wantStored checks that the record under key equals want.
 func (s assertingStore) wantStored(what string, key store.Key, want store.Record) {
 	if d := diffRecords(s.mustLoad(key), want); d != "" {
-		s.p.errorf("%s: Load did not return the expected record: %s", what, d)
+		s.tester.errorf("%s: Load did not return the expected record: %s", what, d)
 	}
 }
 
 // wantConflict checks that a swap is rejected and returns want.
 func (s assertingStore) wantConflict(what string, expect store.Precondition, next, want store.Record) {
-	current, err := s.CompareAndSwap(s.p.ctx, next.Key, expect, next)
+	current, err := s.CompareAndSwap(s.tester.ctx, next.Key, expect, next)
 	if !errors.Is(err, store.ErrConflict) {
-		s.p.errorf("%s: CompareAndSwap expecting %s: got error %v, want one that wraps ErrConflict",
+		s.tester.errorf("%s: CompareAndSwap expecting %s: got error %v, want one that wraps ErrConflict",
 			what, formatPrecondition(expect), err)
 		return
 	}
 	if d := diffRecords(current, want); d != "" {
-		s.p.errorf("%s: the conflict did not return the stored record: %s", what, d)
+		s.tester.errorf("%s: the conflict did not return the stored record: %s", what, d)
 	}
 }
 
-func formatPrecondition(e store.Precondition) string {
-	if revision, ok := e.Revision(); ok {
+func formatPrecondition(p store.Precondition) string {
+	if revision, ok := p.Revision(); ok {
 		return fmt.Sprintf("revision %q", revision)
 	}
-	return "absence at " + time.Unix(e.ExpiredBy(), 0).UTC().Format(time.RFC3339)
+	return "absence at " + time.Unix(p.ExpiredBy(), 0).UTC().Format(time.RFC3339)
 }
 
 // newKey returns a random, unused key.
@@ -195,11 +195,11 @@ func completedRecord(key store.Key, expires time.Time) store.Record {
 
 // successorRecord returns a record that another worker could write over rec.
 func successorRecord(rec store.Record) store.Record {
-	n := claimedRecord(rec.Key)
-	n.State = store.StateRetryable
-	n.Reason = "timeout"
-	n.Retry.Attempt = 2
-	return n
+	next := claimedRecord(rec.Key)
+	next.State = store.StateRetryable
+	next.Reason = "timeout"
+	next.Retry.Attempt = 2
+	return next
 }
 
 // diffRecords describes the fields in which got differs from want, or returns "" if the records are equal. The
@@ -270,9 +270,9 @@ func formatValue(v reflect.Value) string {
 	if t, ok := reflect.TypeAssert[time.Time](v); ok {
 		s = t.Format(time.RFC3339Nano)
 	}
-	const enough = 200
-	if len(s) > enough {
-		return fmt.Sprintf("%s… (%d bytes)", strings.ToValidUTF8(s[:enough], ""), len(s))
+	const maxBytes = 200
+	if len(s) > maxBytes {
+		return fmt.Sprintf("%s… (%d bytes)", strings.ToValidUTF8(s[:maxBytes], ""), len(s))
 	}
 	return s
 }

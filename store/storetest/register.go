@@ -45,23 +45,23 @@ func compareAndSwapRules() []storeRule {
 	}
 }
 
-func testLoadAbsent(p *ruleTester) {
-	for _, h := range p.openStoreHandles(2) {
+func testLoadAbsent(r *ruleTester) {
+	for _, s := range r.openStoreHandles(2) {
 		key := newKey()
-		h.wantStored("nothing was written", key, store.Record{})
-		h.wantStored("nothing was written, second read", key, store.Record{})
+		s.wantStored("nothing was written", key, store.Record{})
+		s.wantStored("nothing was written, second read", key, store.Record{})
 	}
 }
 
-func testWrite(p *ruleTester) {
-	h := p.open()
+func testWrite(r *ruleTester) {
+	s := r.open()
 	first := completedRecord(newKey(), fixedTime())
-	h.mustSwap(store.AbsentAt(fixedTime()), first)
-	h.wantStored("swap on a new key", first.Key, first)
+	s.mustSwap(store.AbsentAt(fixedTime()), first)
+	s.wantStored("swap on a new key", first.Key, first)
 	second := successorRecord(first)
-	h.mustSwap(store.AtRevision(first.Revision), second)
-	h.wantStored("swap at a revision", first.Key, second)
-	p.open().wantStored("read through a handle that was opened later", first.Key, second)
+	s.mustSwap(store.AtRevision(first.Revision), second)
+	s.wantStored("swap at a revision", first.Key, second)
+	r.open().wantStored("read through a handle that was opened later", first.Key, second)
 }
 
 // unmetPreconditions returns every kind of precondition that the stored record does not meet.
@@ -77,24 +77,24 @@ func unmetPreconditions(stored store.Record) map[string]store.Precondition {
 	return all
 }
 
-func testConflictWritesNothing(p *ruleTester) {
-	forEachConflictCase(p, func(h assertingStore, what string, expect store.Precondition, rec, stored store.Record) {
-		_, _ = h.CompareAndSwap(p.ctx, rec.Key, expect, rec) // the next rule checks the result
-		h.wantStored(what, rec.Key, stored)
+func testConflictWritesNothing(r *ruleTester) {
+	forEachConflictCase(r, func(s assertingStore, what string, expect store.Precondition, rec, stored store.Record) {
+		_, _ = s.CompareAndSwap(r.ctx, rec.Key, expect, rec) // the next rule checks the result
+		s.wantStored(what, rec.Key, stored)
 	})
 }
 
-func testConflictReturnsStored(p *ruleTester) {
-	forEachConflictCase(p, assertingStore.wantConflict)
+func testConflictReturnsStored(r *ruleTester) {
+	forEachConflictCase(r, assertingStore.wantConflict)
 }
 
 // forEachConflictCase calls check for every kind of unmet precondition on every kind of stored record.
 func forEachConflictCase(
-	p *ruleTester, check func(h assertingStore, what string, expect store.Precondition, rec, stored store.Record),
+	r *ruleTester, check func(s assertingStore, what string, expect store.Precondition, rec, stored store.Record),
 ) {
-	hs := p.openStoreHandles(2)
+	stores := r.openStoreHandles(2)
 	for _, key := range []store.Key{newKey(), newKey(), newKey()} {
-		check(hs[0], "nothing is stored, a revision is expected",
+		check(stores[0], "nothing is stored, a revision is expected",
 			store.AtRevision(newRevision()), claimedRecord(key), store.Record{})
 	}
 	large := completedRecord(newKey(), fixedTime())
@@ -105,71 +105,71 @@ func forEachConflictCase(
 		"a record with a larger result":  large,
 		"a record that expired long ago": completedRecord(newKey(), fixedTime().AddDate(-90, 0, 0)),
 	} {
-		hs[0].mustSwap(store.AbsentAt(fixedTime().AddDate(-200, 0, 0)), stored)
+		stores[0].mustSwap(store.AbsentAt(fixedTime().AddDate(-200, 0, 0)), stored)
 		for what, expect := range unmetPreconditions(stored) {
 			what = name + " is stored; expecting " + what
-			check(hs[0], what, expect, successorRecord(stored), stored)
-			check(hs[1], what+", through another handle", expect, successorRecord(stored), stored)
+			check(stores[0], what, expect, successorRecord(stored), stored)
+			check(stores[1], what+", through another handle", expect, successorRecord(stored), stored)
 		}
 	}
 }
 
-func testSwapAtRevision(p *ruleTester) {
-	h := p.open()
+func testSwapAtRevision(r *ruleTester) {
+	s := r.open()
 	stored := claimedRecord(newKey())
 	stored.Revision = "Revision-" + newRevision() + "-aBc"
-	h.mustSwap(store.AbsentAt(fixedTime()), stored)
-	r := stored.Revision
+	s.mustSwap(store.AbsentAt(fixedTime()), stored)
+	rev := stored.Revision
 	for what, other := range map[string]string{
-		"in lower case": strings.ToLower(r), "in upper case": strings.ToUpper(r),
-		"without its last byte": r[:len(r)-1], "without its first byte": r[1:], "with an extra byte": r + "c",
-		"with a trailing space": r + " ", "with a leading space": " " + r, "as a LIKE pattern": "Revision-%",
+		"in lower case": strings.ToLower(rev), "in upper case": strings.ToUpper(rev),
+		"without its last byte": rev[:len(rev)-1], "without its first byte": rev[1:], "with an extra byte": rev + "c",
+		"with a trailing space": rev + " ", "with a leading space": " " + rev, "as a LIKE pattern": "Revision-%",
 		"as a glob pattern": "Revision-*", "replaced by the owner token": stored.Lease.Owner,
 		"replaced by the fingerprint": stored.Fingerprint,
 	} {
-		h.wantConflict("the revision "+what, store.AtRevision(other), successorRecord(stored), stored)
+		s.wantConflict("the revision "+what, store.AtRevision(other), successorRecord(stored), stored)
 	}
-	h.wantStored("after the rejected swaps", stored.Key, stored)
-	h.mustSwap(store.AtRevision(r), successorRecord(stored))
+	s.wantStored("after the rejected swaps", stored.Key, stored)
+	s.mustSwap(store.AtRevision(rev), successorRecord(stored))
 }
 
-func testConflictWithOwnWrite(p *ruleTester) {
-	hs := p.openStoreHandles(2)
+func testConflictWithOwnWrite(r *ruleTester) {
+	stores := r.openStoreHandles(2)
 	for _, size := range []int{10, 5000} {
 		first := completedRecord(newKey(), fixedTime())
 		first.Result.Body = randomBytes(size)
-		hs[0].mustSwap(store.AbsentAt(fixedTime().Add(-time.Hour)), first)
-		hs[0].wantConflict("a claim is repeated", store.AbsentAt(fixedTime().Add(-time.Hour)), first, first)
-		hs[1].wantConflict("a claim is repeated by another handle", store.AbsentAt(fixedTime().Add(-time.Hour)), first,
-			first)
+		stores[0].mustSwap(store.AbsentAt(fixedTime().Add(-time.Hour)), first)
+		stores[0].wantConflict("a claim is repeated", store.AbsentAt(fixedTime().Add(-time.Hour)), first, first)
+		stores[1].wantConflict("a claim is repeated by another handle",
+			store.AbsentAt(fixedTime().Add(-time.Hour)), first, first)
 
 		second := completedRecord(first.Key, fixedTime())
 		second.Result.Body = randomBytes(size)
-		hs[0].mustSwap(store.AtRevision(first.Revision), second)
-		hs[0].wantConflict("a write at a revision is repeated", store.AtRevision(first.Revision), second, second)
-		hs[1].wantConflict("a write at a revision is repeated by another handle",
+		stores[0].mustSwap(store.AtRevision(first.Revision), second)
+		stores[0].wantConflict("a write at a revision is repeated", store.AtRevision(first.Revision), second, second)
+		stores[1].wantConflict("a write at a revision is repeated by another handle",
 			store.AtRevision(first.Revision), second, second)
-		hs[1].wantStored("after the repeated writes", first.Key, second)
+		stores[1].wantStored("after the repeated writes", first.Key, second)
 	}
 }
 
-func testStaleRevision(p *ruleTester) {
-	hs := p.openStoreHandles(2)
+func testStaleRevision(r *ruleTester) {
+	stores := r.openStoreHandles(2)
 	first := completedRecord(newKey(), fixedTime())
-	hs[0].mustSwap(store.AbsentAt(fixedTime()), first)
+	stores[0].mustSwap(store.AbsentAt(fixedTime()), first)
 	second := first.Clone()
 	second.Revision = newRevision()
-	hs[1].mustSwap(store.AtRevision(first.Revision), second)
-	hs[0].wantConflict("the new record differs only in its revision",
+	stores[1].mustSwap(store.AtRevision(first.Revision), second)
+	stores[0].wantConflict("the new record differs only in its revision",
 		store.AtRevision(first.Revision), successorRecord(first), second)
 	third := first.Clone()
 	third.Revision = newRevision()
-	hs[1].mustSwap(store.AbsentAt(fixedTime()), third) // the second record has expired
-	hs[0].wantConflict("replaced after expiry", store.AtRevision(first.Revision), successorRecord(first), third)
-	hs[0].wantConflict("replaced after expiry, expecting the second revision", store.AtRevision(second.Revision),
+	stores[1].mustSwap(store.AbsentAt(fixedTime()), third) // the second record has expired
+	stores[0].wantConflict("replaced after expiry", store.AtRevision(first.Revision), successorRecord(first), third)
+	stores[0].wantConflict("replaced after expiry, expecting the second revision", store.AtRevision(second.Revision),
 		successorRecord(first),
 		third)
-	hs[0].wantStored("at the end", first.Key, third)
+	stores[0].wantStored("at the end", first.Key, third)
 }
 
 // expiryRules returns the rules for when a new claim may replace an old record. Replacing a record too early would let
@@ -192,10 +192,10 @@ func expiryRules() []storeRule {
 	}
 }
 
-func testExpiry(p *ruleTester) {
-	h := p.open()
+func testExpiry(r *ruleTester) {
+	s := r.open()
 	for what, c := range map[string]struct {
-		at      time.Duration // relative to the expiry
+		offset  time.Duration // relative to the expiry
 		expired bool
 	}{
 		"a day before":             {-24 * time.Hour, false},
@@ -210,47 +210,47 @@ func testExpiry(p *ruleTester) {
 		// The 2001 date is when Unix timestamps grew from nine digits to ten.
 		for _, expires := range []time.Time{fixedTime(), time.Date(2001, 9, 9, 1, 46, 40, 0, time.UTC)} {
 			stored := completedRecord(newKey(), expires)
-			h.mustSwap(store.AbsentAt(expires), stored)
-			rec, expect := successorRecord(stored), store.AbsentAt(expires.Add(c.at))
+			s.mustSwap(store.AbsentAt(expires), stored)
+			rec, expect := successorRecord(stored), store.AbsentAt(expires.Add(c.offset))
 			if !c.expired {
-				h.wantConflict(what, expect, rec, stored)
-				h.wantStored(what, rec.Key, stored)
+				s.wantConflict(what, expect, rec, stored)
+				s.wantStored(what, rec.Key, stored)
 				continue
 			}
-			if current, err := h.CompareAndSwap(p.ctx, rec.Key, expect, rec); err != nil {
-				p.errorf("%s it expires (%s): CompareAndSwap expecting %s: got error %v and revision %q, "+
+			if current, err := s.CompareAndSwap(r.ctx, rec.Key, expect, rec); err != nil {
+				r.errorf("%s it expires (%s): CompareAndSwap expecting %s: got error %v and revision %q, "+
 					"want it replaced",
 					what, expires.Format(time.RFC3339), formatPrecondition(expect), err, current.Revision)
 				continue
 			}
-			h.wantStored(what, rec.Key, rec)
+			s.wantStored(what, rec.Key, rec)
 		}
 	}
 }
 
-func testNoExpiry(p *ruleTester) {
-	h := p.open()
+func testNoExpiry(r *ruleTester) {
+	s := r.open()
 	for state := store.StateInProgress; state <= store.StateTerminated; state++ {
 		stored := claimedRecord(newKey())
 		stored.State = state
-		h.mustSwap(store.AbsentAt(fixedTime()), stored)
+		s.mustSwap(store.AbsentAt(fixedTime()), stored)
 		for _, at := range []time.Time{time.Unix(1, 0), fixedTime(), fixedTime().AddDate(1000, 0, 0)} {
-			h.wantConflict(state.String()+" without expiry", store.AbsentAt(at), successorRecord(stored), stored)
+			s.wantConflict(state.String()+" without expiry", store.AbsentAt(at), successorRecord(stored), stored)
 		}
-		h.wantStored(state.String()+" without expiry", stored.Key, stored)
+		s.wantStored(state.String()+" without expiry", stored.Key, stored)
 	}
 }
 
-func testIgnoresWallClock(p *ruleTester) {
-	h := p.open()
+func testIgnoresWallClock(r *ruleTester) {
+	s := r.open()
 	past, future := completedRecord(newKey(), expiryIgnoredByTTL()), completedRecord(newKey(), fixedTime())
-	h.mustSwap(store.AbsentAt(expiryIgnoredByTTL()), past)
-	h.wantConflict("long expired by any clock, but not at the time given",
+	s.mustSwap(store.AbsentAt(expiryIgnoredByTTL()), past)
+	s.wantConflict("long expired by any clock, but not at the time given",
 		store.AbsentAt(expiryIgnoredByTTL().Add(-time.Second)), successorRecord(past), past)
-	h.mustSwap(store.AbsentAt(fixedTime()), future)
+	s.mustSwap(store.AbsentAt(fixedTime()), future)
 	replaced := successorRecord(future)
-	h.mustSwap(store.AbsentAt(fixedTime()), replaced) // expired at the given time, but not by the wall clock
-	h.wantStored("expired at the time given", future.Key, replaced)
+	s.mustSwap(store.AbsentAt(fixedTime()), replaced) // expired at the given time, but not by the wall clock
+	s.wantStored("expired at the time given", future.Key, replaced)
 }
 
 // expiryIgnoredByTTL returns an expiry that DynamoDB's TTL ignores, because it is more than five years old.
@@ -259,25 +259,25 @@ func expiryIgnoredByTTL() time.Time { return time.Date(2011, 3, 4, 5, 6, 7, 0, t
 
 // testExpiredStillReturned makes several attempts and passes if any of them succeeds. A store may delete an expired
 // record at any time, but is unlikely to do so before every read.
-func testExpiredStillReturned(p *ruleTester) {
-	h := p.open()
+func testExpiredStillReturned(r *ruleTester) {
+	s := r.open()
 	const tries = 3
 	for i := range tries {
-		q := &ruleTester{ctx: p.ctx, harness: p.harness}
+		trial := &ruleTester{ctx: r.ctx, harness: r.harness}
 		stored := completedRecord(newKey(), expiryIgnoredByTTL())
-		h.mustSwap(store.AbsentAt(expiryIgnoredByTTL()), stored)
-		assertingStore{h.Store, q}.wantConflict("an expired record", store.AtRevision(newRevision()),
+		s.mustSwap(store.AbsentAt(expiryIgnoredByTTL()), stored)
+		assertingStore{s.Store, trial}.wantConflict("an expired record", store.AtRevision(newRevision()),
 			successorRecord(stored), stored)
-		if d := diffRecords(h.mustLoad(stored.Key), stored); d != "" {
-			q.errorf("Load of an expired record: %s", d)
+		if d := diffRecords(s.mustLoad(stored.Key), stored); d != "" {
+			trial.errorf("Load of an expired record: %s", d)
 		}
-		found := q.problems()
-		if len(found) == 0 {
+		problems := trial.problems()
+		if len(problems) == 0 {
 			return
 		}
 		if i == tries-1 {
-			for _, problem := range found {
-				p.errorf("%s", problem)
+			for _, problem := range problems {
+				r.errorf("%s", problem)
 			}
 		}
 	}
@@ -309,12 +309,12 @@ func (s assertingStore) putNewerSchema() store.Record {
 	return rec
 }
 
-func wantErrNewerSchema(p *ruleTester, what string, rec store.Record, err error) {
+func wantErrNewerSchema(r *ruleTester, what string, rec store.Record, err error) {
 	if !errors.Is(err, store.ErrNewerSchema) || errors.Is(err, store.ErrConflict) {
-		p.errorf("%s: got error %v, want one that wraps ErrNewerSchema and is not a conflict", what, err)
+		r.errorf("%s: got error %v, want one that wraps ErrNewerSchema and is not a conflict", what, err)
 	}
 	if d := diffRecords(rec, store.Record{}); d != "" {
-		p.errorf("%s: %s: a record with a newer schema must not be returned", what, d)
+		r.errorf("%s: %s: a record with a newer schema must not be returned", what, d)
 	}
 }
 
@@ -336,43 +336,43 @@ func (s assertingStore) wantCurrentSchemaReadable() {
 	s.wantStored("a record with the current schema", rec.Key, rec)
 }
 
-func testNewerSchemaNotRead(p *ruleTester) {
-	h := p.open()
-	h.wantCurrentSchemaReadable()
-	newer := h.putNewerSchema()
-	rec, err := h.Load(p.ctx, newer.Key)
-	wantErrNewerSchema(p, "Load", rec, err)
+func testNewerSchemaNotRead(r *ruleTester) {
+	s := r.open()
+	s.wantCurrentSchemaReadable()
+	newer := s.putNewerSchema()
+	rec, err := s.Load(r.ctx, newer.Key)
+	wantErrNewerSchema(r, "Load", rec, err)
 	for what, expect := range newerSchemaPreconditions(newer) {
-		newer = h.putNewerSchema()
-		rec, err := h.CompareAndSwap(p.ctx, newer.Key, expect, successorRecord(newer))
+		newer = s.putNewerSchema()
+		rec, err := s.CompareAndSwap(r.ctx, newer.Key, expect, successorRecord(newer))
 		if errors.Is(err, store.ErrConflict) || err == nil {
-			wantErrNewerSchema(p, "CompareAndSwap expecting "+what, rec, err)
+			wantErrNewerSchema(r, "CompareAndSwap expecting "+what, rec, err)
 			continue
 		}
-		wantErrNewerSchema(p, "CompareAndSwap expecting "+what, store.Record{}, err)
+		wantErrNewerSchema(r, "CompareAndSwap expecting "+what, store.Record{}, err)
 	}
 }
 
-func testNewerSchemaNotOverwritten(p *ruleTester) {
-	h := p.open()
-	h.wantCurrentSchemaReadable()
-	seen, failure := false, error(nil)
+func testNewerSchemaNotOverwritten(r *ruleTester) {
+	s := r.open()
+	s.wantCurrentSchemaReadable()
+	seen, lastErr := false, error(nil)
 	for what := range newerSchemaPreconditions(store.Record{}) {
-		newer := h.putNewerSchema()
+		newer := s.putNewerSchema()
 		expect := newerSchemaPreconditions(newer)[what]
-		_, _ = h.CompareAndSwap(p.ctx, newer.Key, expect, successorRecord(newer))
+		_, _ = s.CompareAndSwap(r.ctx, newer.Key, expect, successorRecord(newer))
 		// The newer record cannot be read, so a successful Load proves that it was overwritten.
-		rec, err := h.Load(p.ctx, newer.Key)
+		rec, err := s.Load(r.ctx, newer.Key)
 		if seen = seen || err == nil || errors.Is(err, store.ErrNewerSchema); !seen {
-			failure = err
+			lastErr = err
 		}
 		if err == nil && rec.Schema <= store.SchemaVersion {
-			p.errorf("CompareAndSwap expecting %s: the newer record was overwritten by revision %q with schema %d",
+			r.errorf("CompareAndSwap expecting %s: the newer record was overwritten by revision %q with schema %d",
 				what, rec.Revision, rec.Schema)
 		}
 	}
 	if !seen {
-		p.errorf("cannot check whether the newer record is still there: "+
-			"got error %v, want one that wraps ErrNewerSchema", failure)
+		r.errorf("cannot check whether the newer record is still there: "+
+			"got error %v, want one that wraps ErrNewerSchema", lastErr)
 	}
 }

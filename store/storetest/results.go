@@ -37,11 +37,11 @@ func randomBytes(size int) []byte {
 	return b
 }
 
-func testBodiesRoundTrip(p *ruleTester) {
-	hs := p.openStoreHandles(2)
-	all := make([]byte, 256)
-	for i := range all {
-		all[i] = byte(i)
+func testBodiesRoundTrip(r *ruleTester) {
+	stores := r.openStoreHandles(2)
+	allBytes := make([]byte, 256)
+	for i := range allBytes {
+		allBytes[i] = byte(i)
 	}
 	for what, res := range map[string]*store.Result{
 		"no result":           nil,
@@ -49,7 +49,7 @@ func testBodiesRoundTrip(p *ruleTester) {
 		"no body, no headers": {Status: 204},
 		"an empty body":       {Status: 200, Body: []byte{}},
 		"a single zero byte":  {Status: 200, Body: []byte{0}},
-		"every byte":          {Status: 200, Body: all},
+		"every byte":          {Status: 200, Body: allBytes},
 		"an empty header map": {Status: 200, Headers: map[string]string{}, Body: []byte("x")},
 		"an omitted body":     {Status: 200, Omitted: "too_large"},
 		"only a content type": {ContentType: "text/plain"},
@@ -61,27 +61,27 @@ func testBodiesRoundTrip(p *ruleTester) {
 	} {
 		rec := completedRecord(newKey(), fixedTime())
 		rec.Result = res
-		p.roundTrip(what, hs, rec)
+		r.roundTrip(what, stores, rec)
 	}
 }
 
 // testLargeResults tries sizes on both sides of common limits, such as DynamoDB's write unit.
-func testLargeResults(p *ruleTester) {
-	hs := p.openStoreHandles(2)
+func testLargeResults(r *ruleTester) {
+	stores := r.openStoreHandles(2)
 	sizes := []int{
 		300, 400, 500, 600, 700, 800, 900, 1000, 1023, 1024, 1025, 2048, 4095, 4097, 32 << 10, 64<<10 + 1, 256 << 10,
 	}
 	for _, size := range sizes {
 		rec := completedRecord(newKey(), fixedTime())
 		rec.Result.Body = randomBytes(size)
-		p.roundTrip(fmt.Sprintf("a body of %d bytes", size), hs, rec)
+		r.roundTrip(fmt.Sprintf("a body of %d bytes", size), stores, rec)
 		rec = completedRecord(newKey(), fixedTime())
 		rec.Result.Body = bytes.Repeat([]byte("a"), size)
-		p.roundTrip(fmt.Sprintf("a body of %d identical bytes", size), hs, rec)
+		r.roundTrip(fmt.Sprintf("a body of %d identical bytes", size), stores, rec)
 	}
 	rec := completedRecord(newKey(), fixedTime())
 	rec.Result.Headers = map[string]string{"Link": strings.Repeat("</refunds/1>, ", 500)}
-	p.roundTrip("a header of 7,000 bytes", hs, rec)
+	r.roundTrip("a header of 7,000 bytes", stores, rec)
 
 	// Two results of the same operation must not get mixed up.
 	first := completedRecord(newKey(), fixedTime())
@@ -89,50 +89,51 @@ func testLargeResults(p *ruleTester) {
 	second := completedRecord(first.Key, fixedTime())
 	second.Lease.Owner = first.Lease.Owner
 	second.Result.Body = randomBytes(3000)
-	hs[0].mustSwap(store.AbsentAt(fixedTime()), first)
-	hs[0].wantConflict("a new result from the same owner is rejected", store.AtRevision(newRevision()), second, first)
-	hs[1].wantStored("a new result from the same owner was rejected", first.Key, first)
-	hs[0].mustSwap(store.AtRevision(first.Revision), second)
-	hs[1].wantStored("a new result from the same owner", first.Key, second)
+	stores[0].mustSwap(store.AbsentAt(fixedTime()), first)
+	stores[0].wantConflict("a new result from the same owner is rejected",
+		store.AtRevision(newRevision()), second, first)
+	stores[1].wantStored("a new result from the same owner was rejected", first.Key, first)
+	stores[0].mustSwap(store.AtRevision(first.Revision), second)
+	stores[1].wantStored("a new result from the same owner", first.Key, second)
 }
 
 // testTooLarge checks that a huge record is either stored or rejected with ErrTooLarge. Both are valid, because the
 // contract sets no size limit.
-func testTooLarge(p *ruleTester) {
-	h := p.open()
+func testTooLarge(r *ruleTester) {
+	s := r.open()
 	before := claimedRecord(newKey())
-	h.mustSwap(store.AbsentAt(fixedTime()), before)
+	s.mustSwap(store.AbsentAt(fixedTime()), before)
 	rec := completedRecord(before.Key, fixedTime())
 	rec.Result.Body = randomBytes(3 << 20)
-	_, err := h.CompareAndSwap(p.ctx, rec.Key, store.AtRevision(before.Revision), rec)
+	_, err := s.CompareAndSwap(r.ctx, rec.Key, store.AtRevision(before.Revision), rec)
 	switch {
 	case err == nil:
-		h.wantStored("a body of 3 MiB", rec.Key, rec)
+		s.wantStored("a body of 3 MiB", rec.Key, rec)
 	case !errors.Is(err, store.ErrTooLarge):
-		p.errorf("a body of 3 MiB: got error %v, want success or one that wraps ErrTooLarge", err)
+		r.errorf("a body of 3 MiB: got error %v, want success or one that wraps ErrTooLarge", err)
 	default:
-		h.wantStored("a body of 3 MiB was rejected", rec.Key, before)
+		s.wantStored("a body of 3 MiB was rejected", rec.Key, before)
 		small := rec.Clone()
 		small.Result = &store.Result{Status: rec.Result.Status, Omitted: "too_large"}
-		h.mustSwap(store.AtRevision(before.Revision), small)
-		h.wantStored("the completion without its body", rec.Key, small)
+		s.mustSwap(store.AtRevision(before.Revision), small)
+		s.wantStored("the completion without its body", rec.Key, small)
 	}
 }
 
-func testLongestKey(p *ruleTester) {
-	hs := p.openStoreHandles(2)
+func testLongestKey(r *ruleTester) {
+	stores := r.openStoreHandles(2)
 	for what, char := range map[string]string{"in ASCII": "k", "in four-byte characters": "\U0001F600"} {
 		key := newKey()
 		for _, part := range []*string{&key.Tenant, &key.Operation} {
 			*part += strings.Repeat(char, (store.MaxScopeLength-len(*part))/len(char))
 		}
 		key.ID += strings.Repeat(char, store.MaxKeyLength-len(key.ID)) // the ID is ASCII, so len counts characters
-		p.roundTrip("the longest key "+what, hs, claimedRecord(key))
+		r.roundTrip("the longest key "+what, stores, claimedRecord(key))
 
 		rec := completedRecord(key, fixedTime())
 		rec.Key.ID = key.ID[:len(key.ID)-len(char)] + "z"
 		rec.Result.Body = randomBytes(3000)
-		p.roundTrip("the longest key with a large result, "+what, hs, rec)
+		r.roundTrip("the longest key with a large result, "+what, stores, rec)
 	}
 }
 
@@ -171,58 +172,58 @@ func resultBodyVariants() map[string]store.Record {
 	return map[string]store.Record{"a small result": small, "a large result": large}
 }
 
-func testInputNotModified(p *ruleTester) {
-	h := p.open()
+func testInputNotModified(r *ruleTester) {
+	s := r.open()
 	for what, want := range resultBodyVariants() {
 		given := want.Clone()
-		h.mustSwap(store.AbsentAt(fixedTime()), given)
+		s.mustSwap(store.AbsentAt(fixedTime()), given)
 		if d := diffRecords(given, want); d != "" {
-			p.errorf("%s was changed by CompareAndSwap: %s", what, d)
+			r.errorf("%s was changed by CompareAndSwap: %s", what, d)
 		}
 		given = want.Clone()
-		_, _ = h.CompareAndSwap(p.ctx, given.Key, store.AtRevision(newRevision()), given)
+		_, _ = s.CompareAndSwap(r.ctx, given.Key, store.AtRevision(newRevision()), given)
 		if d := diffRecords(given, want); d != "" {
-			p.errorf("%s was changed by a CompareAndSwap that was rejected: %s", what, d)
+			r.errorf("%s was changed by a CompareAndSwap that was rejected: %s", what, d)
 		}
 	}
 }
 
-func testCopiesInput(p *ruleTester) {
-	h := p.open()
+func testCopiesInput(r *ruleTester) {
+	s := r.open()
 	for what, want := range resultBodyVariants() {
 		given := want.Clone()
-		h.mustSwap(store.AbsentAt(fixedTime()), given)
+		s.mustSwap(store.AbsentAt(fixedTime()), given)
 		mutateInPlace(given)
-		h.wantStored(what+" was changed by its caller after it was written", want.Key, want)
+		s.wantStored(what+" was changed by its caller after it was written", want.Key, want)
 
 		given = successorRecord(want)
 		given.Steps, given.Labels, given.Result = want.Clone().Steps, want.Clone().Labels, want.Clone().Result
-		_, _ = h.CompareAndSwap(p.ctx, given.Key, store.AtRevision(newRevision()), given)
+		_, _ = s.CompareAndSwap(r.ctx, given.Key, store.AtRevision(newRevision()), given)
 		mutateInPlace(given)
-		h.wantStored(what+" was changed by its caller after a rejected write", want.Key, want)
+		s.wantStored(what+" was changed by its caller after a rejected write", want.Key, want)
 	}
 }
 
-func testCopiesOutput(p *ruleTester) {
-	h := p.open()
+func testCopiesOutput(r *ruleTester) {
+	s := r.open()
 	for what, want := range resultBodyVariants() {
 		given := want.Clone()
-		returned, err := h.CompareAndSwap(p.ctx, want.Key, store.AbsentAt(fixedTime()), given)
+		returned, err := s.CompareAndSwap(r.ctx, want.Key, store.AbsentAt(fixedTime()), given)
 		if err != nil {
-			p.fatalf("CompareAndSwap on a new key: got error %q, want success", err)
+			r.fatalf("CompareAndSwap on a new key: got error %q, want success", err)
 		}
 		mutateInPlace(returned)
-		h.wantStored(what+" was modified through CompareAndSwap's result", want.Key, want)
-		mutateInPlace(h.mustLoad(want.Key))
-		h.wantStored(what+" was modified through Load's result", want.Key, want)
-		current, err := h.CompareAndSwap(p.ctx, want.Key, store.AtRevision(newRevision()), successorRecord(want))
+		s.wantStored(what+" was modified through CompareAndSwap's result", want.Key, want)
+		mutateInPlace(s.mustLoad(want.Key))
+		s.wantStored(what+" was modified through Load's result", want.Key, want)
+		current, err := s.CompareAndSwap(r.ctx, want.Key, store.AtRevision(newRevision()), successorRecord(want))
 		if !errors.Is(err, store.ErrConflict) {
-			p.fatalf("CompareAndSwap at another revision: got error %v, want one that wraps ErrConflict", err)
+			r.fatalf("CompareAndSwap at another revision: got error %v, want one that wraps ErrConflict", err)
 		}
 		mutateInPlace(current)
-		h.wantStored(what+" was modified through a conflict's result", want.Key, want)
-		current, _ = h.CompareAndSwap(p.ctx, want.Key, store.AbsentAt(expiryIgnoredByTTL()), given.Clone())
+		s.wantStored(what+" was modified through a conflict's result", want.Key, want)
+		current, _ = s.CompareAndSwap(r.ctx, want.Key, store.AbsentAt(expiryIgnoredByTTL()), given.Clone())
 		mutateInPlace(current)
-		h.wantStored(what+" was modified through a repeated CompareAndSwap's result", want.Key, want)
+		s.wantStored(what+" was modified through a repeated CompareAndSwap's result", want.Key, want)
 	}
 }

@@ -34,8 +34,8 @@ func Run(t *testing.T, harness Harness) {
 			if err := rule.compareWithKnownFailures(problems, harness); err != nil {
 				t.Fatal(err)
 			}
-			if missing := rule.skipReason(harness); missing != "" {
-				t.Skip(missing)
+			if reason := rule.skipReason(harness); reason != "" {
+				t.Skip(reason)
 			}
 			if len(problems) > 0 {
 				t.Skipf("known failure: %s\n\t%s",
@@ -134,8 +134,8 @@ func (r storeRule) skipReason(harness Harness) string {
 
 // findViolations runs the rule and returns its violations.
 func (r storeRule) findViolations(ctx context.Context, harness Harness) []string {
-	p := &ruleTester{ctx: ctx, harness: harness}
-	return p.runRule(func() { r.run(p) })
+	tester := &ruleTester{ctx: ctx, harness: harness}
+	return tester.runRule(func() { r.run(tester) })
 }
 
 // CheckRule runs a single rule, which is useful for repeating it with different seeds. name is the rule's subtest name

@@ -40,12 +40,12 @@ func concurrencyRules() []storeRule {
 	}
 }
 
-func testStrongRead(p *ruleTester) {
+func testStrongRead(r *ruleTester) {
 	const rounds = 30
-	hs := p.openStoreHandles(3)
+	stores := r.openStoreHandles(3)
 	rec := completedRecord(newKey(), fixedTime())
 	for i := range rounds {
-		writer, reader, third := hs[i%3], hs[(i+1)%3], hs[(i+2)%3]
+		writer, reader, third := stores[i%3], stores[(i+1)%3], stores[(i+2)%3]
 		if i%10 == 0 {
 			rec = completedRecord(newKey(), fixedTime())
 			writer.mustSwap(store.AbsentAt(fixedTime()), rec)
@@ -60,21 +60,21 @@ func testStrongRead(p *ruleTester) {
 	}
 }
 
-func testClaimRace(p *ruleTester) {
-	p.runRace(func(assertingStore, store.Key) store.Precondition { return store.AbsentAt(fixedTime()) })
+func testClaimRace(r *ruleTester) {
+	r.runRace(func(assertingStore, store.Key) store.Precondition { return store.AbsentAt(fixedTime()) })
 }
 
-func testRevisionRace(p *ruleTester) {
-	p.runRace(func(h assertingStore, key store.Key) store.Precondition {
+func testRevisionRace(r *ruleTester) {
+	r.runRace(func(s assertingStore, key store.Key) store.Precondition {
 		rec := claimedRecord(key)
-		h.mustSwap(store.AbsentAt(fixedTime()), rec)
+		s.mustSwap(store.AbsentAt(fixedTime()), rec)
 		return store.AtRevision(rec.Revision)
 	})
 }
 
-func testExpiredRace(p *ruleTester) {
-	p.runRace(func(h assertingStore, key store.Key) store.Precondition {
-		h.mustSwap(store.AbsentAt(expiryIgnoredByTTL()), completedRecord(key, fixedTime()))
+func testExpiredRace(r *ruleTester) {
+	r.runRace(func(s assertingStore, key store.Key) store.Precondition {
+		s.mustSwap(store.AbsentAt(expiryIgnoredByTTL()), completedRecord(key, fixedTime()))
 		return store.AbsentAt(fixedTime())
 	})
 }
@@ -91,26 +91,26 @@ type contendedKey struct {
 // database server, a few rounds with many workers are enough. For an in-process store, the gap between the check and
 // the write is under a microsecond, and only about one round in a hundred hits it. runRace therefore also runs many
 // short rounds, followed by some with background reads, which widen the gap if the store releases its lock in between.
-func (r *ruleTester) runRace(before func(assertingStore, store.Key) store.Precondition) {
+func (r *ruleTester) runRace(prepare func(assertingStore, store.Key) store.Precondition) {
 	const rounds, workers = 6, 16
-	hs := r.openStoreHandles(4)
+	stores := r.openStoreHandles(4)
 	for range rounds {
-		r.runRaceRound(hs, workers, 1, before)
+		r.runRaceRound(stores, workers, 1, prepare)
 	}
 	const keys, quietRounds, loadedRounds = 4, 100, 6
-	r.repeatRounds(1, quietRounds, func() { r.runRaceRound(hs, len(hs), keys, before) })
-	defer r.loadInBackground(hs)()
-	r.repeatRounds(loadedRounds, loadedRounds, func() { r.runRaceRound(hs, 2*len(hs), keys, before) })
+	r.repeatRounds(1, quietRounds, func() { r.runRaceRound(stores, len(stores), keys, prepare) })
+	defer r.loadInBackground(stores)()
+	r.repeatRounds(loadedRounds, loadedRounds, func() { r.runRaceRound(stores, 2*len(stores), keys, prepare) })
 }
 
-// repeatRounds calls round repeatedly for a short time; least is the minimum number of rounds. Under testing/synctest,
-// where the clock does not advance during a round, it runs inFakeTime rounds instead.
-func (r *ruleTester) repeatRounds(least, inFakeTime int, round func()) {
-	const patience, most = 40 * time.Millisecond, 5000
+// repeatRounds calls round repeatedly for a short time, and at least minRounds times. Under testing/synctest, where the
+// clock does not advance during a round, it runs fakeRounds rounds instead.
+func (r *ruleTester) repeatRounds(minRounds, fakeRounds int, round func()) {
+	const budget, maxRounds = 40 * time.Millisecond, 5000
 	started := time.Now()
-	for n := 1; n <= most && len(r.problems()) == 0; n++ {
+	for n := 1; n <= maxRounds && len(r.problems()) == 0; n++ {
 		round()
-		if passed := time.Since(started); passed >= patience && n >= least || passed == 0 && n >= inFakeTime {
+		if elapsed := time.Since(started); elapsed >= budget && n >= minRounds || elapsed == 0 && n >= fakeRounds {
 			return
 		}
 	}
@@ -118,37 +118,37 @@ func (r *ruleTester) repeatRounds(least, inFakeTime int, round func()) {
 
 // runRaceRound has every worker swap every key. Each worker starts with a different key.
 func (r *ruleTester) runRaceRound(
-	hs []assertingStore, workers, keys int, before func(assertingStore, store.Key) store.Precondition,
+	stores []assertingStore, workers, keys int, prepare func(assertingStore, store.Key) store.Precondition,
 ) {
-	contests := make([]contendedKey, keys)
-	for i := range contests {
+	contended := make([]contendedKey, keys)
+	for i := range contended {
 		c := contendedKey{
 			key:      newKey(),
 			proposed: make([]store.Record, workers),
 			returned: make([]store.Record, workers),
 			errs:     make([]error, workers),
 		}
-		c.precondition = before(hs[0], c.key)
+		c.precondition = prepare(stores[0], c.key)
 		for worker := range workers {
 			c.proposed[worker] = claimedRecord(c.key)
 		}
-		contests[i] = c
+		contended[i] = c
 	}
 	start := newBarrier(workers)
 	var wg sync.WaitGroup
 	for worker := range workers {
 		wg.Go(func() {
 			start.wait()
-			for i := range contests {
-				c := contests[(i+worker)%keys]
-				c.returned[worker], c.errs[worker] = hs[worker%len(hs)].CompareAndSwap(r.ctx, c.key, c.precondition,
-					c.proposed[worker])
+			for i := range contended {
+				c := contended[(i+worker)%keys]
+				c.returned[worker], c.errs[worker] = stores[worker%len(stores)].CompareAndSwap(r.ctx,
+					c.key, c.precondition, c.proposed[worker])
 			}
 		})
 	}
 	wg.Wait()
-	for _, c := range contests {
-		r.wantOneWinner(hs[0].mustLoad(c.key), c)
+	for _, c := range contended {
+		r.wantOneWinner(stores[0].mustLoad(c.key), c)
 	}
 }
 
@@ -206,49 +206,49 @@ func (b *barrier) wait() {
 
 // loadInBackground loads a large record through all handles until stop is called. If an in-process store locks once to
 // check and again to write, the waiting loads widen the gap, even on one processor.
-func (r *ruleTester) loadInBackground(hs []assertingStore) (stop func()) {
+func (r *ruleTester) loadInBackground(stores []assertingStore) (stop func()) {
 	rec := completedRecord(newKey(), fixedTime())
 	rec.Result.Body = randomBytes(64 << 10) // copying this under the lock makes others queue up
-	hs[0].mustSwap(store.AbsentAt(fixedTime()), rec)
-	var over atomic.Bool
+	stores[0].mustSwap(store.AbsentAt(fixedTime()), rec)
+	var stopped atomic.Bool
 	var wg sync.WaitGroup
-	for _, h := range hs {
+	for _, s := range stores {
 		wg.Go(func() {
-			for !over.Load() {
-				if _, err := h.Load(r.ctx, rec.Key); err != nil {
+			for !stopped.Load() {
+				if _, err := s.Load(r.ctx, rec.Key); err != nil {
 					return // other rules check Load
 				}
 			}
 		})
 	}
 	return func() {
-		over.Store(true)
+		stopped.Store(true)
 		wg.Wait()
 	}
 }
 
 // testConcurrentKeys has concurrent workers create their own keys and then update them. It catches stores that lose
 // writes by rewriting a whole page, file or cache along with one key.
-func testConcurrentKeys(p *ruleTester) {
-	const workers, each = 16, 12
-	hs := p.openStoreHandles(4)
-	recs := make([]store.Record, workers*each)
+func testConcurrentKeys(r *ruleTester) {
+	const workers, keysPerWorker = 16, 12
+	stores := r.openStoreHandles(4)
+	recs := make([]store.Record, workers*keysPerWorker)
 	expect := make([]store.Precondition, len(recs))
 	for i := range recs {
 		recs[i] = claimedRecord(newKey())
 		expect[i] = store.AbsentAt(fixedTime())
 	}
-	p.writeConcurrently(hs, workers, recs, expect)
+	r.writeConcurrently(stores, workers, recs, expect)
 	for i, rec := range recs {
 		recs[i] = completedRecord(rec.Key, fixedTime())
 		expect[i] = store.AtRevision(rec.Revision)
 	}
-	p.writeConcurrently(hs, workers, recs, expect)
+	r.writeConcurrently(stores, workers, recs, expect)
 }
 
 // writeConcurrently has the workers write the records concurrently, and then checks each record.
 func (r *ruleTester) writeConcurrently(
-	hs []assertingStore, workers int, recs []store.Record, expect []store.Precondition,
+	stores []assertingStore, workers int, recs []store.Record, expect []store.Precondition,
 ) {
 	start := newBarrier(workers)
 	var wg sync.WaitGroup
@@ -256,7 +256,8 @@ func (r *ruleTester) writeConcurrently(
 		wg.Go(func() {
 			start.wait()
 			for i := worker; i < len(recs); i += workers {
-				if _, err := hs[worker%len(hs)].CompareAndSwap(r.ctx, recs[i].Key, expect[i], recs[i]); err != nil {
+				_, err := stores[worker%len(stores)].CompareAndSwap(r.ctx, recs[i].Key, expect[i], recs[i])
+				if err != nil {
 					r.errorf("CompareAndSwap expecting %s, while writing many keys: got error %q, want success",
 						formatPrecondition(expect[i]), err)
 				}
@@ -265,6 +266,6 @@ func (r *ruleTester) writeConcurrently(
 	}
 	wg.Wait()
 	for i, rec := range recs {
-		hs[i%len(hs)].wantStored("after concurrent writes to many keys", rec.Key, rec)
+		stores[i%len(stores)].wantStored("after concurrent writes to many keys", rec.Key, rec)
 	}
 }
