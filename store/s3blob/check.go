@@ -36,7 +36,7 @@ func (s *Store) Check(ctx context.Context) error {
 		}
 		return err
 	})
-	if coded, ok := errors.AsType[smithy.APIError](err); ok && coded.ErrorCode() == "NoSuchLifecycleConfiguration" {
+	if apiErr, ok := errors.AsType[smithy.APIError](err); ok && apiErr.ErrorCode() == "NoSuchLifecycleConfiguration" {
 		err = nil
 	}
 	if err == nil {
@@ -109,19 +109,19 @@ func (s *Store) checkTransitions(r types.LifecycleRule) (problems []string) {
 			t.StorageClass != types.TransitionStorageClassDeepArchive {
 			continue
 		}
-		var under string
+		var movedPrefix string
 		switch {
 		case prefixesOverlap(prefix, s.permanentPrefix()):
-			under = s.permanentPrefix()
+			movedPrefix = s.permanentPrefix()
 		case prefixesOverlap(prefix, s.expiringPrefix()) && int(aws.ToInt32(t.Days)) < s.daysToKeep():
 			// A transition on a fixed date also matches, because its Days is unset.
-			under = s.expiringPrefix()
+			movedPrefix = s.expiringPrefix()
 		default:
 			continue
 		}
 		problems = append(problems, fmt.Sprintf(
 			"the rule %q moves objects under %s to %s, where results cannot be read: narrow its prefix, or move them "+
-				"to GLACIER_IR or STANDARD_IA", aws.ToString(r.ID), under, t.StorageClass))
+				"to GLACIER_IR or STANDARD_IA", aws.ToString(r.ID), movedPrefix, t.StorageClass))
 	}
 	return problems
 }

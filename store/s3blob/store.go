@@ -199,10 +199,10 @@ func Bucket(name string, cfg Config) *Store {
 }
 
 func (s *Store) connect(ctx context.Context) error {
-	env, emulated, err := awsclient.LoadConfig(ctx, "S3")
+	awsCfg, emulated, err := awsclient.LoadConfig(ctx, "S3")
 	switch {
 	case err == nil:
-		err = s.setClient(s3.NewFromConfig(env, func(o *s3.Options) { o.UsePathStyle = emulated }))
+		err = s.setClient(s3.NewFromConfig(awsCfg, func(o *s3.Options) { o.UsePathStyle = emulated }))
 	case ctx.Err() != nil || awsclient.IsTransientConfigError(err): // Neither is a configuration problem.
 		return err
 	default:
@@ -233,15 +233,15 @@ func (s *Store) call(ctx context.Context, do func(context.Context) error) error 
 	if err := s.connectOnce.EnsureConnected(ctx); err != nil {
 		return err
 	}
-	limited, cancel := context.WithTimeout(ctx, callTimeout)
+	callCtx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	err := do(limited)
+	err := do(callCtx)
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil && !errors.Is(err, ctx.Err()):
 		return fmt.Errorf("%w: %w", ctx.Err(), err)
-	case ctx.Err() == nil && limited.Err() != nil:
+	case ctx.Err() == nil && callCtx.Err() != nil:
 		// Do not wrap err, or the caller could mistake this timeout for the expiry of its own context.
 		return fmt.Errorf("no response within %v: %v", callTimeout, err)
 	}
@@ -250,11 +250,11 @@ func (s *Store) call(ctx context.Context, do func(context.Context) error) error 
 
 // withAdvice adds advice to errors that a retry cannot fix.
 func withAdvice(err error) error {
-	coded, ok := errors.AsType[smithy.APIError](err)
+	apiErr, ok := errors.AsType[smithy.APIError](err)
 	if !ok {
 		return err
 	}
-	switch coded.ErrorCode() {
+	switch apiErr.ErrorCode() {
 	case "NoSuchKey":
 		return fmt.Errorf("%w: %w", results.ErrNoBlob, err)
 	case "NoSuchBucket":

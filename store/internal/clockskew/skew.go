@@ -40,14 +40,14 @@ func (e *Estimator) aheadAt(now time.Time) time.Duration {
 // AddSample updates the estimate from a call that ran from start to end. server is the time that the server reported,
 // truncated to resolution. AddSample uses wall-clock times, so a clock adjustment during the call distorts that sample.
 func (e *Estimator) AddSample(start, end, server time.Time, resolution time.Duration) {
-	least := start.Round(0).Sub(server.Add(resolution))
-	most := end.Round(0).Sub(server)
-	if least > most {
+	lower := start.Round(0).Sub(server.Add(resolution))
+	upper := end.Round(0).Sub(server)
+	if lower > upper {
 		return
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.ahead = min(max(e.aheadAt(end), least), most)
+	e.ahead = min(max(e.aheadAt(end), lower), upper)
 	e.hasSample = true
 	e.sampledAt = end
 	e.sampledAtWall = end.Round(0)

@@ -15,9 +15,9 @@ import (
 // the field's tags, such as "steps.provider_id". The test fails if a tag is missing, malformed or used twice.
 func RecordPerField(tb testing.TB) map[string]store.Record {
 	tb.Helper()
-	w := &singleFieldRecordBuilder{tb: tb, records: map[string]store.Record{}, seen: map[string]bool{}}
-	w.walkFields("", reflect.ValueOf(&w.rec).Elem())
-	return w.records
+	b := &singleFieldRecordBuilder{tb: tb, records: map[string]store.Record{}, seen: map[string]bool{}}
+	b.walkFields("", reflect.ValueOf(&b.rec).Elem())
+	return b.records
 }
 
 // A singleFieldRecordBuilder sets one field of rec at a time, and keeps a copy each time.
