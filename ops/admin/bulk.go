@@ -108,8 +108,8 @@ func (c *Client) PlanBulk(ctx context.Context, list KeyList, d Decision, opts Ba
 // longest. It skips records that are partially completed, unknown or running, or that have unsent messages.
 //
 // On DynamoDB it costs 16 index queries, plus one read for each in-scope record that needs attention, up to the limit.
-func (c *Client) PlanExhausted(ctx context.Context, which ExhaustedFilter, by Actor) (BulkDecision, error) {
-	plan, err := c.triageClient().PlanTerminateExhausted(ctx, which.toTriage(), triage.Actor(by))
+func (c *Client) PlanExhausted(ctx context.Context, filter ExhaustedFilter, by Actor) (BulkDecision, error) {
+	plan, err := c.triageClient().PlanTerminateExhausted(ctx, filter.toTriage(), triage.Actor(by))
 	return bulkDecisionFromTriage(plan), err
 }
 
@@ -119,6 +119,6 @@ func (c *Client) PlanExhausted(ctx context.Context, which ExhaustedFilter, by Ac
 // The result contains the updated records and all skipped keys, starting with those that the preview skipped.
 // DecideBulk stops at the first error but still returns a valid result. To continue, create a new preview.
 func (c *Client) DecideBulk(ctx context.Context, plan BulkDecision, opts BatchOptions) (BulkDecision, error) {
-	done, err := c.triageClient().DecideBulk(ctx, plan.toTriage(), triage.RateAndProgressOptions(opts))
-	return bulkDecisionFromTriage(done), err
+	result, err := c.triageClient().DecideBulk(ctx, plan.toTriage(), triage.RateAndProgressOptions(opts))
+	return bulkDecisionFromTriage(result), err
 }
