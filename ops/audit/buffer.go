@@ -30,12 +30,12 @@ type entryBuffer struct {
 	notFull  chan struct{} // closed and replaced whenever takeBatch frees up space
 }
 
-func newEntryBuffer(name string, limit int) *entryBuffer {
-	return &entryBuffer{idPrefix: name, limit: limit, notEmpty: make(chan struct{}, 1), notFull: make(chan struct{})}
+func newEntryBuffer(prefix string, limit int) *entryBuffer {
+	return &entryBuffer{idPrefix: prefix, limit: limit, notEmpty: make(chan struct{}, 1), notFull: make(chan struct{})}
 }
 
 // tryPush adds an entry if it fits. Otherwise it returns a channel to wait on, or nil if waiting cannot help.
-func (b *entryBuffer) tryPush(e Entry) (ok bool, room <-chan struct{}) {
+func (b *entryBuffer) tryPush(e Entry) (ok bool, notFull <-chan struct{}) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch {

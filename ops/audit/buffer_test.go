@@ -58,9 +58,9 @@ func TestDropMarkerTakesThePlaceOfDroppedEntries(t *testing.T) {
 			audit.Timing{BatchSize: 1, Linger: time.Nanosecond, EnqueueTimeout: time.Nanosecond})
 		next := func(attempt int) {
 			synctest.Wait()
-			o := completion("k")
-			o.Attempt = attempt
-			trail.Observe(t.Context(), o)
+			tr := completion("k")
+			tr.Attempt = attempt
+			trail.Observe(t.Context(), tr)
 			time.Sleep(time.Second)
 		}
 		began := time.Now().Add(time.Nanosecond) // The first drop is delayed by EnqueueTimeout.

@@ -148,8 +148,8 @@ func refund(trail *audit.Trail) {
 // Use EntryOf in a custom observer to produce the same entries as a Trail.
 func ExampleEntryOf() {
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{
-		Observe: func(_ context.Context, o dedupe.Transition) {
-			entry := audit.EntryOf(o)
+		Observe: func(_ context.Context, tr dedupe.Transition) {
+			entry := audit.EntryOf(tr)
 			fmt.Println(entry.From, "→", entry.To)
 		},
 	})

@@ -47,7 +47,7 @@ type Trail struct {
 // New starts a trail. If the configuration is invalid, the error lists every problem.
 func New(sink Sink, cfg Config) (*Trail, error) { return newTrail(sink, cfg, batchSettings{}) }
 
-func newTrail(sink Sink, cfg Config, times batchSettings) (*Trail, error) {
+func newTrail(sink Sink, cfg Config, tuning batchSettings) (*Trail, error) {
 	cfg = cfg.withDefaults()
 	var p configcheck.Problems
 	p.AddIf(sink == nil, "the sink is nil: use Log, JSONLines, OpenFile or package ops/audit/dynamoaudit")
@@ -56,7 +56,7 @@ func newTrail(sink Sink, cfg Config, times batchSettings) (*Trail, error) {
 		return nil, fmt.Errorf("audit: cannot create the trail: %w", err)
 	}
 	t := &Trail{
-		sink: sink, cfg: cfg, tuning: times.withDefaults(), buffer: newEntryBuffer(rand.Text(), cfg.BufferSize),
+		sink: sink, cfg: cfg, tuning: tuning.withDefaults(), buffer: newEntryBuffer(rand.Text(), cfg.BufferSize),
 		flushNow: make(chan struct{}, 1),
 		closing:  make(chan struct{}), closeTimedOut: make(chan struct{}), done: make(chan struct{}),
 	}
@@ -77,13 +77,13 @@ func (t *Trail) Observe(_ context.Context, transition dedupe.Transition) {
 		e.Labels = maps.Clone(transition.Labels)
 		e.Failure = truncateText(transition.Failure)
 	}
-	ok, room := t.buffer.tryPush(e)
+	ok, notFull := t.buffer.tryPush(e)
 	if ok {
 		return
 	}
 	waited := false
-	if room != nil {
-		if ok, waited = t.pushWithTimeout(e, room); ok {
+	if notFull != nil {
+		if ok, waited = t.pushWithTimeout(e, notFull); ok {
 			return
 		}
 	}
@@ -92,16 +92,16 @@ func (t *Trail) Observe(_ context.Context, transition dedupe.Transition) {
 
 // pushWithTimeout waits up to EnqueueTimeout for buffer space and pushes e. It loops because another caller may take
 // the space first.
-func (t *Trail) pushWithTimeout(e Entry, room <-chan struct{}) (ok, waited bool) {
-	limit := time.NewTimer(t.tuning.EnqueueTimeout)
-	defer limit.Stop()
-	for room != nil {
+func (t *Trail) pushWithTimeout(e Entry, notFull <-chan struct{}) (ok, waited bool) {
+	timer := time.NewTimer(t.tuning.EnqueueTimeout)
+	defer timer.Stop()
+	for notFull != nil {
 		select {
-		case <-room:
-			if ok, room = t.buffer.tryPush(e); ok {
+		case <-notFull:
+			if ok, notFull = t.buffer.tryPush(e); ok {
 				return true, false
 			}
-		case <-limit.C:
+		case <-timer.C:
 			ok, _ = t.buffer.tryPush(e)
 			return ok, !ok
 		}
@@ -116,12 +116,12 @@ const flushPollInterval = 2 * time.Millisecond
 // Call Flush before the process is frozen, as happens on AWS Lambda. The trail stays open.
 func (t *Trail) Flush(ctx context.Context) error {
 	for {
-		left := t.Counts().Waiting
+		pending := t.Counts().Waiting
 		switch {
-		case left == 0:
+		case pending == 0:
 			return nil
 		case ctx.Err() != nil || t.hasCloseTimedOut():
-			return fmt.Errorf("audit: %d entries have not been appended yet", left)
+			return fmt.Errorf("audit: %d entries have not been appended yet", pending)
 		}
 		select {
 		case t.flushNow <- struct{}{}:
@@ -151,11 +151,11 @@ func (t *Trail) Close(ctx context.Context) error {
 	case <-ctx.Done():
 	}
 	t.timeoutOnce.Do(func() { close(t.closeTimedOut) })
-	left := t.Counts().Waiting
-	if left == 0 {
+	pending := t.Counts().Waiting
+	if pending == 0 {
 		return nil
 	}
-	err := fmt.Errorf("audit: %d entries were not appended", left)
+	err := fmt.Errorf("audit: %d entries were not appended", pending)
 	if cause := context.Cause(ctx); cause != nil {
 		err = fmt.Errorf("%w: %w", err, cause)
 	}
@@ -285,7 +285,7 @@ func (t *Trail) waitForBatch() {
 // the sink rejects permanently is replaced by an [EventDropped] marker so that it does not block later entries.
 func (t *Trail) appendWithRetry(batch []Entry) bool {
 	size := len(batch)
-	pauses := 0 // backoff delays since the last successful call
+	retries := 0 // backoff delays since the last successful call
 	for len(batch) > 0 {
 		if t.hasCloseTimedOut() {
 			return false
@@ -296,7 +296,7 @@ func (t *Trail) appendWithRetry(batch []Entry) bool {
 			t.appended.Add(int64(len(part)))
 			t.buffer.markEntriesDone(len(part))
 			batch = batch[len(part):]
-			pauses = 0
+			retries = 0
 			continue
 		}
 		t.failures.Add(1)
@@ -309,10 +309,10 @@ func (t *Trail) appendWithRetry(batch []Entry) bool {
 			e := part[0]
 			part[0] = Entry{ID: e.ID, Time: e.Time, Event: EventDropped, Dropped: 1, DroppedSince: e.Time}
 		default: // The error is transient, or the sink rejects even the marker, so treat the sink as down.
-			if !t.sleep(backoff.ExponentialDelay(t.tuning.MinBackoff, t.tuning.MaxBackoff, pauses)) {
+			if !t.sleep(backoff.ExponentialDelay(t.tuning.MinBackoff, t.tuning.MaxBackoff, retries)) {
 				return false
 			}
-			pauses++
+			retries++
 		}
 	}
 	return true
@@ -357,20 +357,20 @@ func (t *Trail) callSink(entries []Entry) error {
 		}()
 		err = t.sink.Append(ctx, entries)
 	}()
-	late, expired := ctx.Done(), t.closeTimedOut
-	every := time.NewTicker(logInterval)
-	defer every.Stop()
+	appendTimedOut, closeTimedOut := ctx.Done(), t.closeTimedOut
+	ticker := time.NewTicker(logInterval)
+	defer ticker.Stop()
 	for {
 		select {
 		case err := <-done:
 			return err
-		case <-late:
-			late = nil
+		case <-appendTimedOut:
+			appendTimedOut = nil
 			t.logDropsAndFailures(fmt.Errorf("the sink has not responded within %v", t.tuning.AppendTimeout))
-		case <-every.C:
+		case <-ticker.C:
 			t.logDropsAndFailures(errors.New("the sink is not responding"))
-		case <-expired:
-			expired = nil
+		case <-closeTimedOut:
+			closeTimedOut = nil
 			cancel()
 		}
 	}

@@ -184,11 +184,11 @@ func TestMarkerForRejectedEntryKeepsIDAndTime(t *testing.T) {
 		}}
 		trail := start(t, sink, audit.Config{})
 		for i := range 3 {
-			o := completion(fmt.Sprint("k", i))
+			tr := completion(fmt.Sprint("k", i))
 			if i == 1 {
-				o.Event = "fail"
+				tr.Event = "fail"
 			}
-			trail.Observe(t.Context(), o)
+			trail.Observe(t.Context(), tr)
 			time.Sleep(time.Millisecond)
 		}
 		if err := trail.Close(t.Context()); err != nil {

@@ -152,33 +152,33 @@ func (t *Table) copyToOutcomeShard(e audit.Entry, it map[string]types.AttributeV
 // limit/16 entries, rounded up. Each entry that names an operator costs one more query, as in [Table.HistoryByHash].
 func (t *Table) Outcomes(ctx context.Context, since time.Time, limit int) ([]audit.Entry, bool, error) {
 	var (
-		found   [numOutcomeShards][]audit.Entry
-		errs    [numOutcomeShards]error
-		stopped [numOutcomeShards]string // oldest sort key read from each shard that has more entries
-		calls   sync.WaitGroup
+		found    [numOutcomeShards][]audit.Entry
+		errs     [numOutcomeShards]error
+		lastKeys [numOutcomeShards]string // oldest sort key read from each shard that has more entries
+		wg       sync.WaitGroup
 	)
-	each := int32(min((limit+numOutcomeShards-1)/numOutcomeShards, math.MaxInt32)) //nolint:gosec // min bounds it.
+	perShard := int32(min((limit+numOutcomeShards-1)/numOutcomeShards, math.MaxInt32)) //nolint:gosec // min bounds it.
 	for n := range uint32(numOutcomeShards) {
-		calls.Go(func() {
-			found[n], stopped[n], errs[n] = t.newestOutcomesInShard(ctx, outcomeShardKey(n), since, each)
+		wg.Go(func() {
+			found[n], lastKeys[n], errs[n] = t.newestOutcomesInShard(ctx, outcomeShardKey(n), since, perShard)
 		})
 	}
-	calls.Wait()
+	wg.Wait()
 	if err := cmp.Or(errs[:]...); err != nil {
 		return nil, false, err
 	}
 	// Keep only the time range that was read from every shard, so that the result has no gaps.
-	from := slices.Max(stopped[:])
-	all := slices.DeleteFunc(slices.Concat(found[:]...), func(e audit.Entry) bool { return sortKey(e) < from })
+	minKey := slices.Max(lastKeys[:])
+	all := slices.DeleteFunc(slices.Concat(found[:]...), func(e audit.Entry) bool { return sortKey(e) < minKey })
 	slices.SortFunc(all, func(a, b audit.Entry) int { return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.ID, b.ID)) })
-	return all[max(0, len(all)-limit):], from != "" || len(all) > limit, nil
+	return all[max(0, len(all)-limit):], minKey != "" || len(all) > limit, nil
 }
 
 // newestOutcomesInShard reads the newest outcomes of one shard.
-// If the shard has more, stopped is the oldest sort key that was read.
+// If the shard has more, lastKey is the oldest sort key that was read.
 func (t *Table) newestOutcomesInShard(
 	ctx context.Context, shard string, since time.Time, limit int32,
-) (entries []audit.Entry, stopped string, _ error) {
+) (entries []audit.Entry, lastKey string, _ error) {
 	in := t.queryInput(shard, since)
 	in.ScanIndexForward = new(false)
 	in.Limit = &limit

@@ -145,8 +145,8 @@ func (t *Table) describeTTL(ctx context.Context) (*types.TimeToLiveDescription, 
 }
 
 func checkTable(d *types.TableDescription) []string {
-	ours := createTableInput("")
-	return ddbinspect.SchemaProblems(d, ours.KeySchema, ours.AttributeDefinitions)
+	want := createTableInput("")
+	return ddbinspect.SchemaProblems(d, want.KeySchema, want.AttributeDefinitions)
 }
 
 func checkTTL(d *types.TimeToLiveDescription) []string {

@@ -92,10 +92,10 @@ func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
 	if cfg.Retention == 0 {
 		cfg.Retention = defaultRetention
 	}
-	own := dynamodb.New(client.Options(), func(o *dynamodb.Options) {
+	clone := dynamodb.New(client.Options(), func(o *dynamodb.Options) {
 		o.HTTPClient = awsclient.NewBufferingHTTPClient(o.HTTPClient)
 	})
-	return &Table{client: own, table: table, cfg: cfg}, nil
+	return &Table{client: clone, table: table, cfg: cfg}, nil
 }
 
 // Append implements [audit.Sink]. It makes one BatchWriteItem call per 25 items and retries unprocessed items with
@@ -128,7 +128,7 @@ func (t *Table) Append(ctx context.Context, entries []audit.Entry) error {
 }
 
 func (t *Table) batchWrite(ctx context.Context, puts []types.WriteRequest) error {
-	const firstWait, longestWait = 50 * time.Millisecond, time.Second
+	const minBackoff, maxBackoff = 50 * time.Millisecond, time.Second
 	for try := 0; ; try++ {
 		out, err := t.client.BatchWriteItem(ctx, &dynamodb.BatchWriteItemInput{
 			RequestItems: map[string][]types.WriteRequest{t.table: puts},
@@ -140,7 +140,7 @@ func (t *Table) batchWrite(ctx context.Context, puts []types.WriteRequest) error
 		if len(puts) == 0 {
 			return nil
 		}
-		if !backoff.Sleep(ctx, backoff.ExponentialDelay(firstWait, longestWait, try)) {
+		if !backoff.Sleep(ctx, backoff.ExponentialDelay(minBackoff, maxBackoff, try)) {
 			return fmt.Errorf("%d entries remain unprocessed: %w", len(puts), ctx.Err())
 		}
 	}
@@ -185,9 +185,9 @@ func stringAttr(s string) types.AttributeValue { return &types.AttributeValueMem
 // It checks the table's keys with one DescribeTable call, and its error says how to fix a problem. It skips the check
 // if that call is denied or AWS is overloaded. To check TTL too, use [Table.Check].
 func Open(ctx context.Context, table string, cfg Config, opts ...func(*config.LoadOptions) error) (*Table, error) {
-	env, _, err := awsclient.LoadConfig(ctx, "DYNAMODB", opts...)
+	awsCfg, _, err := awsclient.LoadConfig(ctx, "DYNAMODB", opts...)
 	if ctx.Err() == nil && awsclient.IsTransientConfigError(err) { // The first append will retry loading credentials.
-		return New(dynamodb.NewFromConfig(env), table, cfg)
+		return New(dynamodb.NewFromConfig(awsCfg), table, cfg)
 	}
 	if err != nil && ctx.Err() == nil {
 		err = fmt.Errorf("%w: %w", dedupe.ErrMisconfigured, err)
@@ -195,7 +195,7 @@ func Open(ctx context.Context, table string, cfg Config, opts ...func(*config.Lo
 	if err != nil {
 		return nil, fmt.Errorf("dynamoaudit: open table %s: %w", table, err)
 	}
-	t, err := New(dynamodb.NewFromConfig(env), table, cfg)
+	t, err := New(dynamodb.NewFromConfig(awsCfg), table, cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -212,24 +212,24 @@ func Open(ctx context.Context, table string, cfg Config, opts ...func(*config.Lo
 	return t, nil
 }
 
-func (t *Table) wrapError(what string, err error) error {
-	return fmt.Errorf("dynamoaudit: %s table %s in region %s: %w", what, t.table, t.client.Options().Region, err)
+func (t *Table) wrapError(action string, err error) error {
+	return fmt.Errorf("dynamoaudit: %s table %s in region %s: %w", action, t.table, t.client.Options().Region, err)
 }
 
 // classifyError classifies a read or write error: a misconfiguration, entries that can never be stored, or neither.
 func classifyError(err error) error {
-	coded, ok := errors.AsType[smithy.APIError](err)
+	apiErr, ok := errors.AsType[smithy.APIError](err)
 	if !ok {
 		return err
 	}
-	switch coded.ErrorCode() {
+	switch apiErr.ErrorCode() {
 	case "ResourceNotFoundException":
 		return fmt.Errorf("%w: there is no such table; create it with Setup: %w", dedupe.ErrMisconfigured, err)
 	case "AccessDeniedException", "UnrecognizedClientException":
 		return fmt.Errorf("%w: the credentials were rejected or lack a required permission: %w",
 			dedupe.ErrMisconfigured, err)
 	case "ValidationException":
-		if strings.Contains(coded.ErrorMessage(), "size") {
+		if strings.Contains(apiErr.ErrorMessage(), "size") {
 			return fmt.Errorf("%w: %w", audit.ErrRejected, err)
 		}
 		return fmt.Errorf("%w: the table may have the wrong key schema; verify it with Check: %w",
