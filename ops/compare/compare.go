@@ -26,12 +26,12 @@ var ErrInconclusive = errors.New("compare: the comparison is inconclusive")
 
 // An inconclusiveError lists what a comparison could not check. It matches [ErrInconclusive].
 type inconclusiveError struct {
-	gaps         []string
+	problems     []string
 	unclassified bool // whether the caller needs to classify some statement lines
 }
 
 func (e *inconclusiveError) Error() string {
-	return fmt.Sprintf("%v:\n  - %s", ErrInconclusive, strings.Join(e.gaps, "\n  - "))
+	return fmt.Sprintf("%v:\n  - %s", ErrInconclusive, strings.Join(e.problems, "\n  - "))
 }
 
 func (e *inconclusiveError) Unwrap() error { return ErrInconclusive }
@@ -163,23 +163,23 @@ func Run(ctx context.Context, client *dedupe.Client, s Statement) (Comparison, e
 	}
 	s.MaxLatency = cmp.Or(s.MaxLatency, defaultMaxLatency)
 	eng := engine.FromClient(client)
-	run := newStatementComparer(s, eng.Now(), eng.Rules().MaxClockSkew)
-	defer run.close()
+	comparer := newStatementComparer(s, eng.Now(), eng.Rules().MaxClockSkew)
+	defer comparer.close()
 	opts := tablescan.Options{Rate: s.ScanRate}
 	if s.Progress != nil {
 		opts.Progress = func(p tablescan.Progress) { s.Progress(ScanProgress(p)) }
 	}
-	job := tablescan.NewOperatorScan(ctx, eng, opts)
-	job.Query.OnUnreadable = run.reportUnreadableRecord
-	job.Prepare = run.compareScanPage
-	err := job.Run(ctx, func(page store.Page, _ tablescan.ResumePosition) error {
-		run.result.Scanned += page.Scanned
+	scan := tablescan.NewOperatorScan(ctx, eng, opts)
+	scan.Query.OnUnreadable = comparer.reportUnreadableRecord
+	scan.Prepare = comparer.compareScanPage
+	err := scan.Run(ctx, func(page store.Page, _ tablescan.ResumePosition) error {
+		comparer.result.Scanned += page.Scanned
 		return nil
 	})
 	if err != nil {
 		return Comparison{}, err // A partial result would report valid lines as having no record.
 	}
-	return run.finish(ctx)
+	return comparer.finish(ctx)
 }
 
 func (s Statement) validate() error {

@@ -23,11 +23,11 @@ type partialHistoryRecord struct {
 	key                  store.Key
 	maxCounters          keyEpochAndGeneration
 	expectedIfUnrecorded expectedStepOutcome       // expected outcome of any step that the record does not list
-	effects              []*stepWithStatementLines // the record's steps and their matching lines
+	steps                []*stepWithStatementLines // the record's steps and their matching lines
 }
 
 func (r *partialHistoryRecord) hasLines() bool {
-	return slices.ContainsFunc(r.effects, func(e *stepWithStatementLines) bool { return len(e.lines) > 0 })
+	return slices.ContainsFunc(r.steps, func(s *stepWithStatementLines) bool { return len(s.lines) > 0 })
 }
 
 // A diskSpilledRecord is the on-disk form of a partialHistoryRecord that has not matched any line. Every failed or
@@ -46,35 +46,35 @@ type diskSpilledStep struct {
 	StartedAt, EndedAt, FirstAttemptAt time.Time
 }
 
-func (c *statementComparer) addPartialHistoryRecord(v *partialHistoryRecord) {
-	if v.hasLines() {
-		c.incomplete = append(c.incomplete, v)
+func (c *statementComparer) addPartialHistoryRecord(r *partialHistoryRecord) {
+	if r.hasLines() {
+		c.incomplete = append(c.incomplete, r)
 		return
 	}
-	s := diskSpilledRecord{
-		Key: v.key, Generation: v.maxCounters.generation, KeyEpoch: v.maxCounters.keyEpoch,
-		ExpectedIfUnrecorded: v.expectedIfUnrecorded,
+	spilled := diskSpilledRecord{
+		Key: r.key, Generation: r.maxCounters.generation, KeyEpoch: r.maxCounters.keyEpoch,
+		ExpectedIfUnrecorded: r.expectedIfUnrecorded,
 	}
-	for _, e := range v.effects {
-		s.Effects = append(s.Effects, diskSpilledStep{
-			e.step, e.providerID, e.expected, e.retried, e.startedAt, e.endedAt, e.firstAttemptAt,
+	for _, s := range r.steps {
+		spilled.Effects = append(spilled.Effects, diskSpilledStep{
+			s.step, s.providerID, s.expected, s.retried, s.startedAt, s.endedAt, s.firstAttemptAt,
 		})
 	}
-	c.spilledRecords.add(s)
+	c.spilledRecords.add(spilled)
 }
 
 func (s diskSpilledRecord) toPartialHistoryRecord() *partialHistoryRecord {
-	v := &partialHistoryRecord{
+	r := &partialHistoryRecord{
 		key: s.Key, maxCounters: keyEpochAndGeneration{generation: s.Generation, keyEpoch: s.KeyEpoch},
 		expectedIfUnrecorded: s.ExpectedIfUnrecorded,
 	}
-	for _, e := range s.Effects {
-		v.effects = append(v.effects, &stepWithStatementLines{
-			key: s.Key, step: e.Step, providerID: e.ProviderID, expected: e.Expected, retried: e.Retried,
-			startedAt: e.StartedAt, endedAt: e.EndedAt, firstAttemptAt: e.FirstAttemptAt,
+	for _, step := range s.Effects {
+		r.steps = append(r.steps, &stepWithStatementLines{
+			key: s.Key, step: step.Step, providerID: step.ProviderID, expected: step.Expected, retried: step.Retried,
+			startedAt: step.StartedAt, endedAt: step.EndedAt, firstAttemptAt: step.FirstAttemptAt,
 		})
 	}
-	return v
+	return r
 }
 
 // matchPartialHistoryRecords finds the statement lines for every partialHistoryRecord and then submits its steps for
@@ -84,12 +84,12 @@ func (s diskSpilledRecord) toPartialHistoryRecord() *partialHistoryRecord {
 func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) error {
 	names := slices.Sorted(maps.Keys(c.stepNames))
 	moved := map[int]bool{} // indexes of the records moved from c.spilledRecords to c.incomplete
-	for _, keys := range keySearchRanges() {
+	for _, search := range keySearchRanges() {
 		if c.index.unmatchedKeyLines == 0 {
 			break
 		}
-		for _, v := range c.incomplete {
-			c.matchLinesByGuessedKeys(v, names, keys)
+		for _, r := range c.incomplete {
+			c.matchLinesByGuessedKeys(r, names, search)
 		}
 		for i, s := range c.spilledRecords.all() {
 			if ctx.Err() != nil {
@@ -98,21 +98,21 @@ func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) erro
 			if moved[i] {
 				continue
 			}
-			v := s.toPartialHistoryRecord()
-			c.matchLinesByGuessedKeys(v, names, keys)
-			if v.hasLines() {
+			r := s.toPartialHistoryRecord()
+			c.matchLinesByGuessedKeys(r, names, search)
+			if r.hasLines() {
 				moved[i] = true
-				c.incomplete = append(c.incomplete, v)
+				c.incomplete = append(c.incomplete, r)
 			}
 		}
 	}
 	// Two steps may match the same line, so defer these steps until finish can compare them in a deterministic order.
-	for _, v := range c.incomplete {
-		c.deferredSteps = append(c.deferredSteps, v.effects...)
+	for _, r := range c.incomplete {
+		c.deferredSteps = append(c.deferredSteps, r.steps...)
 	}
 	for i, s := range c.spilledRecords.all() {
 		if !moved[i] {
-			c.compareUnambiguousSteps(s.toPartialHistoryRecord().effects)
+			c.compareUnambiguousSteps(s.toPartialHistoryRecord().steps)
 		}
 	}
 	return nil
@@ -120,20 +120,20 @@ func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) erro
 
 // matchLinesByGuessedKeys searches for keys that a record may have used but does not list. It tries step names seen in
 // other records, and also higher counter values, because restoring a backup may have rolled back the record's counters.
-func (c *statementComparer) matchLinesByGuessedKeys(v *partialHistoryRecord, names []string, keys keySearchRange) {
-	for _, e := range v.effects {
-		e.lines = append(e.lines, c.index.matchKeys(v.key, e.step, v.maxCounters, keys)...)
+func (c *statementComparer) matchLinesByGuessedKeys(r *partialHistoryRecord, names []string, search keySearchRange) {
+	for _, s := range r.steps {
+		s.lines = append(s.lines, c.index.matchKeys(r.key, s.step, r.maxCounters, search)...)
 	}
 	for _, step := range names {
-		if slices.ContainsFunc(v.effects, func(e *stepWithStatementLines) bool { return e.step == step }) {
+		if slices.ContainsFunc(r.steps, func(s *stepWithStatementLines) bool { return s.step == step }) {
 			continue
 		}
-		if lines := c.index.matchKeys(v.key, step, v.maxCounters, keys); len(lines) > 0 {
+		if lines := c.index.matchKeys(r.key, step, r.maxCounters, search); len(lines) > 0 {
 			// No payment ID was stored, so attribute every paid line with this key to this step. That keeps a line that
 			// also mentions another step's key from being mistaken for a duplicate payment of that step.
 			c.index.markLinesOfRecordedPayment(lines, "")
-			v.effects = append(v.effects,
-				&stepWithStatementLines{key: v.key, step: step, expected: v.expectedIfUnrecorded, lines: lines})
+			r.steps = append(r.steps,
+				&stepWithStatementLines{key: r.key, step: step, expected: r.expectedIfUnrecorded, lines: lines})
 		}
 	}
 }

@@ -25,42 +25,42 @@ const fieldSeparator = "\x00"
 
 // addStepMissingFromStatement saves a completed step that has no line as a possible missing payment, unless it falls
 // outside the statement's steps or period.
-func (c *statementComparer) addStepMissingFromStatement(e *stepWithStatementLines) {
-	otherStep := len(c.Steps) > 0 && !includesStep(c.Steps, e.step)
-	laterPeriod := !c.To.IsZero() && e.endedAt.After(c.To)
-	if e.expected != tookEffect || otherStep || laterPeriod {
+func (c *statementComparer) addStepMissingFromStatement(s *stepWithStatementLines) {
+	otherStep := len(c.Steps) > 0 && !includesStep(c.Steps, s.step)
+	laterPeriod := !c.To.IsZero() && s.endedAt.After(c.To)
+	if s.expected != tookEffect || otherStep || laterPeriod {
 		return
 	}
 	// The step began before the statement's period, so its line may be in an earlier statement.
-	if e.startedAt.Before(c.From) {
-		c.checkMissingAtPeriodStart(e)
+	if s.startedAt.Before(c.From) {
+		c.checkMissingAtPeriodStart(s)
 		return
 	}
-	text := strings.Join([]string{e.key.Tenant, e.key.ID, e.step, e.providerID}, fieldSeparator)
-	c.unbookedSteps.add(stepMissingFromStatement{e.startedAt.UnixMilli(), e.endedAt.UnixMilli(), text})
+	text := strings.Join([]string{s.key.Tenant, s.key.ID, s.step, s.providerID}, fieldSeparator)
+	c.unbookedSteps.add(stepMissingFromStatement{s.startedAt.UnixMilli(), s.endedAt.UnixMilli(), text})
 }
 
 func (c *statementComparer) reportMissingPayments() {
 	from, to := c.coveredPeriod()
-	for _, u := range c.unbookedSteps.all() {
-		if u.StartedAt < from.UnixMilli() {
+	for _, missing := range c.unbookedSteps.all() {
+		if missing.StartedAt < from.UnixMilli() {
 			continue
 		}
-		parts := strings.SplitN(u.PackedFields, fieldSeparator, 4)
+		parts := strings.SplitN(missing.PackedFields, fieldSeparator, 4)
 		key := store.Key{Tenant: parts[0], Operation: c.Operation, ID: parts[1]}
-		e := stepWithStatementLines{key: key, step: parts[2], providerID: parts[3]}
+		s := stepWithStatementLines{key: key, step: parts[2], providerID: parts[3]}
 		// If Steps is empty and the statement has lines for other step names (bookedSteps) but none for this one, the
 		// step may call a different provider. Instead of reporting its payments as missing, add it to skippedSteps,
 		// which makes the comparison inconclusive.
-		expected := len(c.Steps) > 0 || len(c.bookedSteps) == 0 || c.bookedSteps[baseStepName(e.step)]
+		expected := len(c.Steps) > 0 || len(c.bookedSteps) == 0 || c.bookedSteps[baseStepName(s.step)]
 		switch {
 		case !expected:
-			c.skippedSteps[baseStepName(e.step)] = true
-		case u.EndedAt >= to.UnixMilli():
+			c.skippedSteps[baseStepName(s.step)] = true
+		case missing.EndedAt >= to.UnixMilli():
 			// The step may be too recent for this statement, so the lack of a line proves nothing.
 			c.result.Unchecked++
 		default:
-			c.addDiscrepancy(Missing, &e, nil)
+			c.addDiscrepancy(Missing, &s, nil)
 		}
 	}
 	c.result.From = from

@@ -92,11 +92,11 @@ func FindPaid(ops []RequestedOperation, lines []StatementLine) (PaymentReport, e
 	// Treat a line without a downstream key as unrelated only if other lines in its file have keys. If the file omits
 	// keys altogether, the line may be one of our payments.
 	withKeys := idx.filesWithKeys()
-	unexplained, foreign := idx.unmatchedLines(func(l StatementLine) bool { return withKeys[l.File] })
+	unexplained, unrelated := idx.unmatchedLines(func(l StatementLine) bool { return withKeys[l.File] })
 	p.Discrepancies = append(p.Discrepancies, unexplained...)
-	p.UnrelatedLines = foreign
-	if gaps, unclassified := idx.unclearLineProblems(); len(gaps) > 0 {
-		return PaymentReport{}, &inconclusiveError{gaps, unclassified}
+	p.UnrelatedLines = unrelated
+	if problems, unclassified := idx.unclearLineProblems(); len(problems) > 0 {
+		return PaymentReport{}, &inconclusiveError{problems, unclassified}
 	}
 	return p, nil
 }
@@ -113,17 +113,17 @@ func (p *PaymentReport) classifyOperation(op RequestedOperation, booked [][]line
 		mentioned = mentioned || len(lines) == 0 && len(booked[j]) > 0
 		// Without a record there is no evidence that the step was retried, so a declined line with the same key as a
 		// payment cannot be dismissed as an earlier attempt. It may be a reversal of that payment.
-		o := idx.summarizePayments(slices.Concat(lines, idx.linesReferencingPayments(lines)), false)
-		if len(o.paid) > 1 {
+		summary := idx.summarizePayments(slices.Concat(lines, idx.linesReferencingPayments(lines)), false)
+		if len(summary.paid) > 1 {
 			p.Discrepancies = append(p.Discrepancies,
-				Discrepancy{Kind: Duplicate, Key: op.Key, Step: step, Lines: o.paid})
+				Discrepancy{Kind: Duplicate, Key: op.Key, Step: step, Lines: summary.paid})
 		}
-		if o.returned {
+		if summary.returned {
 			returned = true
-			d := Discrepancy{Kind: Returned, Key: op.Key, Step: step, Lines: o.failed}
+			d := Discrepancy{Kind: Returned, Key: op.Key, Step: step, Lines: summary.failed}
 			p.Discrepancies = append(p.Discrepancies, d)
 		}
-		if len(o.paid) > 0 {
+		if len(summary.paid) > 0 {
 			partial.BookedSteps = append(partial.BookedSteps, step)
 		} else if !op.isCompensation(step) {
 			partial.UnbookedSteps = append(partial.UnbookedSteps, step)

@@ -77,46 +77,46 @@ type periodBoundaryPayments struct {
 }
 
 // endedBeforePeriod reports whether all of a step's requests should have been posted before the period began.
-func (c *statementComparer) endedBeforePeriod(e *stepWithStatementLines) bool {
-	return !e.endedAt.IsZero() && e.endedAt.Add(c.MaxLatency+c.maxClockSkew).Before(c.From)
+func (c *statementComparer) endedBeforePeriod(s *stepWithStatementLines) bool {
+	return !s.endedAt.IsZero() && s.endedAt.Add(c.MaxLatency+c.maxClockSkew).Before(c.From)
 }
 
 // straddlesStatementPeriods reports whether a step's attempts are too far apart for any one nightly comparison to see
 // them all: the step began before this period and had not finished by the end of the last period that included its
 // start. If it paid twice, each comparison might see only one of the payments.
-func (c *statementComparer) straddlesStatementPeriods(e *stepWithStatementLines) bool {
-	if !e.firstAttemptAt.Before(c.From) || c.To.IsZero() {
+func (c *statementComparer) straddlesStatementPeriods(s *stepWithStatementLines) bool {
+	if !s.firstAttemptAt.Before(c.From) || c.To.IsZero() {
 		return false
 	}
-	back := c.From.Sub(e.firstAttemptAt).Truncate(oneDay) + oneDay
-	return e.endedAt.Add(c.MaxLatency).After(c.To.Add(-back))
+	shift := c.From.Sub(s.firstAttemptAt).Truncate(oneDay) + oneDay
+	return s.endedAt.Add(c.MaxLatency).After(c.To.Add(-shift))
 }
 
-// checkPaymentAtPeriodStart records whether an earlier statement may also contain a payment for step e. The paid
+// checkPaymentAtPeriodStart records whether an earlier statement may also contain a payment for step s. The paid
 // argument is the step's only payment in this statement.
-func (c *statementComparer) checkPaymentAtPeriodStart(e *stepWithStatementLines, paid StatementLine) {
-	old := c.endedBeforePeriod(e)
+func (c *statementComparer) checkPaymentAtPeriodStart(s *stepWithStatementLines, paid StatementLine) {
+	old := c.endedBeforePeriod(s)
 	switch {
 	// An old step's payment can appear again, for example when it settles. If both the line and the record have an ID,
 	// compareStep can distinguish this from a duplicate payment.
-	case old && paid.hasProviderID() && e.providerID != "":
+	case old && paid.hasProviderID() && s.providerID != "":
 		c.boundary.beforePeriod = append(c.boundary.beforePeriod, paid.location())
 	// The step should have been booked before this period, or its retries span periods. In either case, an earlier
 	// statement may already contain a payment for it.
-	case old, e.retried && c.straddlesStatementPeriods(e):
+	case old, s.retried && c.straddlesStatementPeriods(s):
 		c.boundary.possibleDuplicates = append(c.boundary.possibleDuplicates, paid.location())
-		c.boundary.suggestedFrom = optionaltime.Earliest(c.boundary.suggestedFrom, e.firstAttemptAt)
+		c.boundary.suggestedFrom = optionaltime.Earliest(c.boundary.suggestedFrom, s.firstAttemptAt)
 	}
 	c.boundary.anyInPeriod = c.boundary.anyInPeriod || !old
 }
 
 // checkMissingAtPeriodStart handles a completed step that began before the period and has no statement line. It records
 // a problem if no nightly comparison covers the whole step, because a missing payment would then go unreported.
-func (c *statementComparer) checkMissingAtPeriodStart(e *stepWithStatementLines) {
-	due := e.endedAt.Add(c.MaxLatency).Before(c.To)
-	if due && e.endedAt.After(c.From) && c.straddlesStatementPeriods(e) {
-		c.boundary.unbookedRecords = append(c.boundary.unbookedRecords, e.key.String())
-		c.boundary.suggestedFrom = optionaltime.Earliest(c.boundary.suggestedFrom, e.firstAttemptAt)
+func (c *statementComparer) checkMissingAtPeriodStart(s *stepWithStatementLines) {
+	due := s.endedAt.Add(c.MaxLatency).Before(c.To)
+	if due && s.endedAt.After(c.From) && c.straddlesStatementPeriods(s) {
+		c.boundary.unbookedRecords = append(c.boundary.unbookedRecords, s.key.String())
+		c.boundary.suggestedFrom = optionaltime.Earliest(c.boundary.suggestedFrom, s.firstAttemptAt)
 	}
 }
 
@@ -128,8 +128,8 @@ func (p periodBoundaryPayments) describeProblems() []string {
 	slices.Sort(p.possibleDuplicates)
 	slices.Sort(p.beforePeriod)
 	if len(p.possibleDuplicates) > 0 || p.anyInPeriod {
-		const why = "these may be duplicate payments because their steps also ran before the period; "
-		return append(missing, describeProblemLocations(why+advice, p.possibleDuplicates)...)
+		const reason = "these may be duplicate payments because their steps also ran before the period; "
+		return append(missing, describeProblemLocations(reason+advice, p.possibleDuplicates)...)
 	}
 	return append(missing, describeProblemLocations("all payments are older than the period; "+
 		"get the statement for this period, "+

@@ -51,8 +51,8 @@ type lineMatchFlags struct {
 type linesBySearchToken []tokenLinePair
 
 type tokenLinePair struct {
-	tag  searchToken
-	line int32
+	token searchToken
+	line  int32
 }
 
 func newStatementIndex(lines []StatementLine) *statementIndex {
@@ -63,43 +63,43 @@ func newStatementIndex(lines []StatementLine) *statementIndex {
 	for i, line := range lines {
 		idx.addToIndexes(int32(i), line) // i cannot overflow: two billion lines would not fit in memory.
 	}
-	for _, x := range []linesBySearchToken{idx.byKey, idx.byID, idx.byMentionedID} {
-		slices.SortFunc(x, func(a, b tokenLinePair) int { return bytes.Compare(a.tag[:], b.tag[:]) })
+	for _, pairs := range []linesBySearchToken{idx.byKey, idx.byID, idx.byMentionedID} {
+		slices.SortFunc(pairs, func(a, b tokenLinePair) int { return bytes.Compare(a.token[:], b.token[:]) })
 	}
 	return idx
 }
 
-func (idx *statementIndex) addToIndexes(at int32, line StatementLine) {
+func (idx *statementIndex) addToIndexes(i int32, line StatementLine) {
 	keys, _ := extractKeyTokens(line.searchText())
 	for _, key := range keys {
-		idx.byKey = append(idx.byKey, tokenLinePair{key, at})
+		idx.byKey = append(idx.byKey, tokenLinePair{key, i})
 	}
 	// Index an ignored line, such as a fee, only by key, and don't count it as unmatched.
 	if line.Status == LineIgnored {
 		return
 	}
 	if len(keys) > 0 {
-		idx.flags[at] = lineMatchFlags{mayHaveKey: true, hasKey: containsDownstreamKey(line.Reference)}
-		idx.anyLineHasKey = idx.anyLineHasKey || idx.flags[at].hasKey
+		idx.flags[i] = lineMatchFlags{mayHaveKey: true, hasKey: containsDownstreamKey(line.Reference)}
+		idx.anyLineHasKey = idx.anyLineHasKey || idx.flags[i].hasKey
 		idx.unmatchedKeyLines++
 	}
 	if line.ID != "" {
-		idx.byID = append(idx.byID, tokenLinePair{searchTokenOfID(line.ID), at})
+		idx.byID = append(idx.byID, tokenLinePair{searchTokenOfID(line.ID), i})
 	}
 	// A payment that has a key is looked up by that key. Any other line, such as a return, might refer to its payment
 	// only through an ID in its description.
-	if line.Status != LinePaid || !idx.flags[at].hasKey {
+	if line.Status != LinePaid || !idx.flags[i].hasKey {
 		for _, id := range extractIDTokens(line.searchText()) {
-			idx.byMentionedID = append(idx.byMentionedID, tokenLinePair{id, at})
+			idx.byMentionedID = append(idx.byMentionedID, tokenLinePair{id, i})
 		}
 	}
 }
 
 func (l linesBySearchToken) find(t searchToken) (lines []int32) {
-	i, _ := slices.BinarySearchFunc(l, t, func(e tokenLinePair, t searchToken) int {
-		return bytes.Compare(e.tag[:], t[:])
+	i, _ := slices.BinarySearchFunc(l, t, func(p tokenLinePair, t searchToken) int {
+		return bytes.Compare(p.token[:], t[:])
 	})
-	for ; i < len(l) && l[i].tag == t; i++ {
+	for ; i < len(l) && l[i].token == t; i++ {
 		lines = append(lines, l[i].line)
 	}
 	return lines
@@ -210,12 +210,12 @@ func (idx *statementIndex) matchKey(key searchToken) (matches []lineKeyMatch) {
 		keys, hasKey := extractKeyTokens(line.Reference)
 		inReference := slices.Contains(keys, key)
 		// Neither a fee nor a payment with a different key in its reference counts as this step's payment.
-		aside := line.Status == LineIgnored || line.Status == LinePaid && hasKey && !inReference
-		if inReference && !aside {
+		mentionOnly := line.Status == LineIgnored || line.Status == LinePaid && hasKey && !inReference
+		if inReference && !mentionOnly {
 			idx.flags[i].hasKey = true
 			idx.markMatched(i)
 		}
-		matches = append(matches, lineKeyMatch{i, aside})
+		matches = append(matches, lineKeyMatch{i, mentionOnly})
 	}
 	return matches
 }
@@ -282,7 +282,7 @@ type stepPaymentSummary struct {
 // summarizePayments marks a step's lines as matched and determines which payments are still in effect. It ignores line
 // order, because some exports list the newest first. retried indicates that the step may have sent the same key twice,
 // in which case a decline may belong to an attempt that preceded the payment.
-func (idx *statementIndex) summarizePayments(found []int32, retried bool) (o stepPaymentSummary) {
+func (idx *statementIndex) summarizePayments(found []int32, retried bool) (summary stepPaymentSummary) {
 	idx.markMatched(found...)
 	slices.Sort(found)
 	var booked []StatementLine
@@ -291,36 +291,36 @@ func (idx *statementIndex) summarizePayments(found []int32, retried bool) (o ste
 		case LinePaid:
 			booked = append(booked, line)
 		case LineDeclined, LineReturned:
-			o.failed = append(o.failed, line)
+			summary.failed = append(summary.failed, line)
 		default:
 			idx.unclassified[i] = true
-			o.unclassified = true
+			summary.unclassified = true
 		}
 	}
-	if o.unclassified {
+	if summary.unclassified {
 		return stepPaymentSummary{unclassified: true}
 	}
-	o.paid = idx.distinctBookings(booked)
-	for _, failure := range o.failed {
+	summary.paid = idx.distinctBookings(booked)
+	for _, failure := range summary.failed {
 		cancels := func(paid StatementLine) bool { return paid.hasProviderID() && failure.mentionsID(paid.ID) }
 		mayCancel := func(paid StatementLine) bool { return !isDifferentAttempt(failure, paid, retried) }
 		mayShareKey := func(paid StatementLine) bool { return !isDifferentAttempt(failure, paid, false) }
 		switch {
 		// The failure contains a payment's ID, so it cancels that payment.
 		case slices.ContainsFunc(booked, cancels):
-			o.paid = slices.DeleteFunc(o.paid, cancels)
+			summary.paid = slices.DeleteFunc(summary.paid, cancels)
 		// Even without a matching ID, assume that the payment was reversed if the line is a return, or is a decline
 		// that no other attempt explains.
 		case failure.Status == LineReturned || slices.ContainsFunc(booked, mayCancel):
-			o.returned = true
+			summary.returned = true
 		// The step was retried, so the decline is ambiguous: either an earlier attempt was declined, or the payment was
 		// accepted and failed later.
 		case slices.ContainsFunc(booked, mayShareKey):
-			o.ambiguousDeclines = append(o.ambiguousDeclines, failure)
+			summary.ambiguousDeclines = append(summary.ambiguousDeclines, failure)
 		}
 	}
-	o.returned = o.returned || len(booked) > 0 && len(o.paid) == 0
-	return o
+	summary.returned = summary.returned || len(booked) > 0 && len(summary.paid) == 0
+	return summary
 }
 
 // isDifferentAttempt reports whether a decline and a payment belong to different attempts of a step, in which case the
@@ -416,13 +416,13 @@ func describeProblemLocations(problem string, places []string) []string {
 // unclearLineProblems describes the lines that are relevant to a step but could not be interpreted. The unclassified
 // result reports whether the caller can resolve any of them by classifying more status values.
 func (idx *statementIndex) unclearLineProblems() (problems []string, unclassified bool) {
-	var cells, texts []string
+	var cells, locations []string
 	seen := map[string]bool{}
 	for _, i := range slices.Sorted(maps.Keys(idx.unclassified)) {
 		line := idx.lines[i]
 		// The row was parsed as a title or footer, so it has no status cells for the caller to classify.
 		if line.Status != lineUnclassified {
-			texts = append(texts, line.location())
+			locations = append(locations, line.location())
 			continue
 		}
 		for cell := range strings.Lines(line.metadata().statusCells) {
@@ -436,7 +436,7 @@ func (idx *statementIndex) unclearLineProblems() (problems []string, unclassifie
 	problems = slices.Concat(
 		describeProblemLocations("classify as paid, declined, returned or ignored", cells),
 		describeProblemLocations("these lines mention a payment but don't match the header; "+
-			"ask the provider what they mean", texts),
+			"ask the provider what they mean", locations),
 		describeProblemLocations("these lines share an id or have none, so one may be a second payment or a return; "+
 			"ask the provider, and see docs/runbooks.md#statement-lines-share-an-id", idx.conflicts))
 	return problems, len(cells) > 0
@@ -446,8 +446,8 @@ func (idx *statementIndex) unclearLineProblems() (problems []string, unclassifie
 // key is considered unrelated, such as a fee or a manual payment. In any other file, every line must be accounted for
 // by its ID, because a duplicate payment would have no key either.
 func (idx *statementIndex) unmatchedLines(
-	showsKeys func(StatementLine) bool,
-) (unexplained []Discrepancy, foreign []StatementLine) {
+	fileHasKeys func(StatementLine) bool,
+) (unexplained []Discrepancy, unrelated []StatementLine) {
 	type booking struct{ reference, id string }
 	seen := map[booking]bool{}
 	for i, line := range idx.lines {
@@ -456,22 +456,22 @@ func (idx *statementIndex) unmatchedLines(
 			line.Status == lineTitleOrFooter {
 			continue
 		}
-		this := booking{strings.ToLower(line.Reference), normalizeID(line.ID)}
+		b := booking{strings.ToLower(line.Reference), normalizeID(line.ID)}
 		switch {
-		case !idx.flags[i].hasKey && !idx.flags[i].mentionsID && showsKeys(line):
-			foreign = append(foreign, line)
+		case !idx.flags[i].hasKey && !idx.flags[i].mentionsID && fileHasKeys(line):
+			unrelated = append(unrelated, line)
 		// The line may be ours, but we cannot tell whether it is a payment. unclearLineProblems asks the caller to
 		// classify it.
 		case line.Status == lineUnclassified:
 			idx.unclassified[int32(i)] = true
 		// Report each booking once, even if several exports contain it. Lines without an ID are always reported,
 		// because each could be a separate booking.
-		case line.ID == "" || !seen[this]:
-			seen[this] = true
+		case line.ID == "" || !seen[b]:
+			seen[b] = true
 			unexplained = append(unexplained, Discrepancy{Kind: NoRecord, Lines: idx.lines[i : i+1 : i+1]})
 		}
 	}
-	return unexplained, foreign
+	return unexplained, unrelated
 }
 
 // filesWithKeys returns the files with at least one reference that is recognizable as a key by its format alone.
