@@ -38,11 +38,11 @@ type recentOutcomesSnapshot struct {
 	entries         []audit.Entry // entries within Config.Scope, oldest first
 }
 
-// loadRecentOutcomes returns the cached snapshot, reloading it first if it was taken before the time given by fresh.
-func (c *Console) loadRecentOutcomes(ctx context.Context, fresh time.Time) recentOutcomesSnapshot {
+// loadRecentOutcomes returns the cached snapshot, reloading it first if it is older than notBefore.
+func (c *Console) loadRecentOutcomes(ctx context.Context, notBefore time.Time) recentOutcomesSnapshot {
 	c.activity.mu.Lock()
 	defer c.activity.mu.Unlock()
-	if c.cfg.Client.AuditReader == nil || !c.activity.last.At.Before(fresh) {
+	if c.cfg.Client.AuditReader == nil || !c.activity.last.At.Before(notBefore) {
 		return c.activity.last
 	}
 	ctx, cancel := context.WithTimeout(ctx, activityTimeout)
@@ -100,17 +100,17 @@ func (c *Console) fillActivityPage(p *activityPage, r recentOutcomesSnapshot, li
 
 // activityRows returns one row per operation, newest first.
 func (c *Console) activityRows(entries []audit.Entry) (rows []activityRow) {
-	places := map[string]int{}
+	indexByHash := map[string]int{}
 	for _, e := range slices.Backward(entries) {
-		i, seen := places[e.KeyHash]
+		i, seen := indexByHash[e.KeyHash]
 		if !seen {
 			i = len(rows)
-			places[e.KeyHash] = len(rows)
+			indexByHash[e.KeyHash] = len(rows)
 			rows = append(rows, activityRow{Entry: e, Badge: entryStateBadge(e)})
 		}
 		row := &rows[i]
-		known, _ := c.keysByHash.get(e.KeyHash) // The console caches the keys of records that it has loaded.
-		row.Key = cmp.Or(row.Key, e.Key, known.ID)
+		cachedKey, _ := c.keysByHash.get(e.KeyHash) // The console caches the keys of records that it has loaded.
+		row.Key = cmp.Or(row.Key, e.Key, cachedKey.ID)
 		row.states = append(row.states, auditEntryOutcome(e))
 		if row.Labels == nil {
 			row.Labels = e.Labels
@@ -246,12 +246,12 @@ func newThroughputChart(r recentOutcomesSnapshot) *throughputChart {
 	if t.BarInterval < time.Minute {
 		layout = time.TimeOnly
 	}
-	clock := func(bar int) string { return start.Add(time.Duration(bar) * t.BarInterval).UTC().Format(layout) }
+	timeLabel := func(bar int) string { return start.Add(time.Duration(bar) * t.BarInterval).UTC().Format(layout) }
 	for i, n := range counts {
-		t.Bars = append(t.Bars, t.buildBar(barSVGWidth*i, clock(i)+" UTC", n))
+		t.Bars = append(t.Bars, t.buildBar(barSVGWidth*i, timeLabel(i)+" UTC", n))
 	}
 	for i := 0; i < chartBars; i += chartBars / chartTicks {
-		t.Ticks = append(t.Ticks, clock(i))
+		t.Ticks = append(t.Ticks, timeLabel(i))
 	}
 	return t
 }
@@ -260,14 +260,14 @@ func newThroughputChart(r recentOutcomesSnapshot) *throughputChart {
 // thousands of completions.
 func (t *throughputChart) buildBar(x int, title string, counts [outcomeKinds]int) stackedBar {
 	const minHeight = 2
-	c, top := stackedBar{X: x, Title: title}, 100.0
+	bar, top := stackedBar{X: x, Title: title}, 100.0
 	for kind, n := range counts {
 		if n > 0 {
 			height := max(minHeight, (100-(outcomeKinds-1)*minHeight)*float64(n)/float64(t.MaxCount))
 			top -= height
-			c.Segments = append(c.Segments, barSegment{t.Totals[kind].Tone, top, height})
-			c.Title += fmt.Sprintf("\n%s: %s", t.Totals[kind].Text, formatNumber(n))
+			bar.Segments = append(bar.Segments, barSegment{t.Totals[kind].Tone, top, height})
+			bar.Title += fmt.Sprintf("\n%s: %s", t.Totals[kind].Text, formatNumber(n))
 		}
 	}
-	return c
+	return bar
 }

@@ -129,8 +129,8 @@ func (c *Console) runEndpoint(r *http.Request, e endpoint, req authorizedRequest
 
 func (c *Console) errorPage(ctx context.Context, err error) pageResponse {
 	p := pageResponse{template: "error", Title: "That did not work", status: http.StatusBadGateway, Data: err.Error()}
-	if known, ok := errors.AsType[httpStatusError](err); ok {
-		p.status = known.status
+	if statusErr, ok := errors.AsType[httpStatusError](err); ok {
+		p.status = statusErr.status
 	} else if errors.Is(err, triage.ErrNotFound) {
 		p.status = http.StatusNotFound
 		p.Title = "No record was found"
@@ -192,8 +192,8 @@ func (c *Console) parsePageTemplates() (*template.Template, error) {
 
 func (c *Console) render(w http.ResponseWriter, r *http.Request, user User, p pageResponse) {
 	if p.theme != "" {
-		const aYear = 365 * 24 * 60 * 60 // seconds
-		setCookie(w, themeCookie, p.theme, "", aYear)
+		const oneYear = 365 * 24 * 60 * 60 // seconds
+		setCookie(w, themeCookie, p.theme, "", oneYear)
 	}
 	if p.redirectTo != "" {
 		redirect(w, p.redirectTo)

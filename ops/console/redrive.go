@@ -39,8 +39,8 @@ func (c *Console) previewOperationRedrive(ctx context.Context, req authorizedReq
 	}
 	dlq.mu.Lock()
 	defer dlq.mu.Unlock()
-	current := func(l deadLetter) bool { return l.Record.Key == rec.Key && l.Record.Revision == rec.Revision }
-	if !slices.ContainsFunc(dlq.deadLetters, current) {
+	isCurrent := func(l deadLetter) bool { return l.Record.Key == rec.Key && l.Record.Revision == rec.Revision }
+	if !slices.ContainsFunc(dlq.deadLetters, isCurrent) {
 		if err := c.fillDLQBatch(ctx, req, dlq, rec.Key.StoreID()); err != nil {
 			return pageResponse{}, err
 		}
@@ -155,16 +155,16 @@ func (c *Console) redriveOne(
 	ctx context.Context, dlq *receivedDLQBatch, l deadLetter, by triage.Actor,
 ) rowActionResult {
 	key := l.Record.Key
-	changed := skippedRowResult(key, "The record has changed since the poll. Poll for messages again.")
+	conflictResult := skippedRowResult(key, "The record has changed since the poll. Poll for messages again.")
 	switch rec, err := c.loadRecord(ctx, key.StoreID()); {
 	case err != nil && !errors.Is(err, triage.ErrNotFound):
 		return rowResultFromError(key, "", err)
 	case rec.Revision != l.Record.Revision:
-		return changed
+		return conflictResult
 	}
 	err := dlq.batch.RedriveOne(ctx, l.DeadLetter, by, triage.RedriveOptions{IncludeInvalid: true})
 	if errors.Is(err, store.ErrConflict) {
-		return changed
+		return conflictResult
 	}
 	if triage.IsPerMessageError(err) {
 		return skippedRowResult(key, "The message stays in the dead-letter queue: "+err.Error())
