@@ -65,9 +65,9 @@ func (t *Telemetry) metricOptionsFor(l seriesLabels) *cachedMetricOptions {
 }
 
 func (t *Telemetry) attributes(l seriesLabels) []attribute.KeyValue {
-	var all []attribute.KeyValue
+	var attrs []attribute.KeyValue
 	if l.messaging {
-		all = append(all, t.messagingAttrs...)
+		attrs = append(attrs, t.messagingAttrs...)
 	}
 	for _, a := range []attribute.KeyValue{
 		operationKey.String(l.operation), tenantKey.String(l.tenant), outcomeKey.String(l.outcome),
@@ -76,10 +76,10 @@ func (t *Telemetry) attributes(l seriesLabels) []attribute.KeyValue {
 		semconv.ErrorTypeKey.String(l.errorType),
 	} {
 		if a.Value.AsString() != "" {
-			all = append(all, a)
+			attrs = append(attrs, a)
 		}
 	}
-	return all
+	return attrs
 }
 
 // noRouteLabel is the operation label for messages that match no known operation. The message type can't be used

@@ -58,19 +58,19 @@ func New(cfg Config) (*Telemetry, error) {
 // Existing callbacks are still called. Use it if the consumer is constructed elsewhere; otherwise use
 // [Telemetry.NewConsumer], which also registers the gauges.
 func (t *Telemetry) InstrumentConsumer(cfg consumer.Config) consumer.Config {
-	start, previous := cfg.DeliveryContext, cfg.Observe
+	prevContext, prevObserve := cfg.DeliveryContext, cfg.Observe
 	cfg.DeliveryContext = func(ctx context.Context, m *queue.Message) context.Context {
-		if start != nil {
-			if own := start(ctx, m); own != nil {
-				ctx = own
+		if prevContext != nil {
+			if derived := prevContext(ctx, m); derived != nil {
+				ctx = derived
 			}
 		}
 		return t.startSpan(ctx, m)
 	}
 	cfg.Observe = func(ctx context.Context, e consumer.Event) {
 		defer t.recordDelivery(ctx, e) // deferred so that it runs even if the existing callback panics
-		if previous != nil {
-			previous(ctx, e)
+		if prevObserve != nil {
+			prevObserve(ctx, e)
 		}
 	}
 	cfg.Dedupe = t.InstrumentDedupe(cfg.Dedupe)
@@ -96,11 +96,11 @@ func (t *Telemetry) InstrumentDedupe(cfg dedupe.Config) dedupe.Config {
 // InstrumentReconciler returns cfg with a telemetry callback added. Use it for a reconciler that runs without a
 // consumer.
 func (t *Telemetry) InstrumentReconciler(cfg reconcile.Config) reconcile.Config {
-	previous := cfg.Observe
+	prevObserve := cfg.Observe
 	cfg.Observe = func(ctx context.Context, e reconcile.Event) {
 		defer t.recordReconcileEvent(ctx, e)
-		if previous != nil {
-			previous(ctx, e)
+		if prevObserve != nil {
+			prevObserve(ctx, e)
 		}
 	}
 	return cfg

@@ -35,14 +35,14 @@ func (t *Telemetry) startSpan(ctx context.Context, m *queue.Message) context.Con
 	opts := []trace.SpanStartOption{
 		trace.WithSpanKind(trace.SpanKindConsumer), trace.WithAttributes(t.messagingAttrs...),
 	}
-	message := t.cfg.Propagator.Extract(ctx, messageTraceCarrier{m})
-	from := trace.SpanContextFromContext(message)
-	sent := from.IsValid() && from.IsRemote()
-	if sent {
-		opts = append(opts, trace.WithLinks(trace.Link{SpanContext: from}))
+	msgCtx := t.cfg.Propagator.Extract(ctx, messageTraceCarrier{m})
+	parent := trace.SpanContextFromContext(msgCtx)
+	hasParent := parent.IsValid() && parent.IsRemote()
+	if hasParent {
+		opts = append(opts, trace.WithLinks(trace.Link{SpanContext: parent}))
 	}
-	if sent && !t.cfg.NewRootSpans {
-		ctx = message
+	if hasParent && !t.cfg.NewRootSpans {
+		ctx = msgCtx
 	} else { // Don't join the trace that started the worker, because that trace would grow forever.
 		opts = append(opts, trace.WithNewRoot())
 	}
@@ -70,12 +70,12 @@ func recordSpanError(ctx context.Context, text string) {
 
 // end records the delivery's outcome and ends the span. It omits the text of e.Err because a decoding error could quote
 // the message body.
-func (d *deliverySpan) end(e consumer.Event, l seriesLabels, took time.Duration) {
+func (d *deliverySpan) end(e consumer.Event, l seriesLabels, elapsed time.Duration) {
 	if !d.span.IsRecording() {
 		d.span.End()
 		return
 	}
-	defer d.span.End(trace.WithTimestamp(d.startedAt.Add(took)))
+	defer d.span.End(trace.WithTimestamp(d.startedAt.Add(elapsed)))
 	d.span.SetAttributes(
 		operationKey.String(l.operation), dispositionKey.String(l.disposition), outcomeKey.String(l.outcome),
 		attribute.Bool("claimonce.skipped", e.Skipped),
@@ -108,16 +108,16 @@ func formatTraceparent(ctx context.Context) string {
 }
 
 // parseTraceparent is the inverse of formatTraceparent. Any other text yields an invalid span context.
-func parseTraceparent(name string) trace.SpanContext {
-	parts := strings.Split(name, "-")
+func parseTraceparent(traceparent string) trace.SpanContext {
+	parts := strings.Split(traceparent, "-")
 	if len(parts) != 4 {
 		return trace.SpanContext{}
 	}
-	id, err := trace.TraceIDFromHex(parts[1])
+	traceID, err := trace.TraceIDFromHex(parts[1])
 	if err != nil {
 		return trace.SpanContext{}
 	}
-	span, err := trace.SpanIDFromHex(parts[2])
+	spanID, err := trace.SpanIDFromHex(parts[2])
 	if err != nil {
 		return trace.SpanContext{}
 	}
@@ -126,7 +126,7 @@ func parseTraceparent(name string) trace.SpanContext {
 		return trace.SpanContext{}
 	}
 	return trace.NewSpanContext(trace.SpanContextConfig{
-		TraceID: id, SpanID: span, TraceFlags: trace.TraceFlags(flags[0]), Remote: true,
+		TraceID: traceID, SpanID: spanID, TraceFlags: trace.TraceFlags(flags[0]), Remote: true,
 	})
 }
 
@@ -171,21 +171,21 @@ func (t *Telemetry) newTracingSender(s store.Sender) store.Sender {
 
 // Send implements [store.Sender]. It omits the trace context if adding it would exceed a broker limit, such as SQS's
 // ten attributes per message.
-func (s tracingSender) Send(ctx context.Context, d store.OutboxBatch) error {
-	found := propagation.MapCarrier{}
-	s.propagator.Inject(ctx, found)
-	if len(found) == 0 {
-		return s.Sender.Send(ctx, d)
+func (s tracingSender) Send(ctx context.Context, batch store.OutboxBatch) error {
+	carrier := propagation.MapCarrier{}
+	s.propagator.Inject(ctx, carrier)
+	if len(carrier) == 0 {
+		return s.Sender.Send(ctx, batch)
 	}
-	traced := d
-	traced.Messages = slices.Clone(d.Messages)
+	traced := batch
+	traced.Messages = slices.Clone(batch.Messages)
 	for i, m := range traced.Messages {
-		all := maps.Clone(map[string]string(found))
-		maps.Copy(all, m.Attributes) // attributes set by the handler take precedence
-		traced.Messages[i].Attributes = all
+		attrs := maps.Clone(map[string]string(carrier))
+		maps.Copy(attrs, m.Attributes) // attributes set by the handler take precedence
+		traced.Messages[i].Attributes = attrs
 	}
 	if s.Validate(traced) != nil {
-		traced = d
+		traced = batch
 	}
 	return s.Sender.Send(ctx, traced)
 }

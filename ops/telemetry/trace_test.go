@@ -197,8 +197,8 @@ type limitedSender struct{ sent *[]dedupe.OutboxMessage }
 
 func (limitedSender) Describe() store.SenderCapabilities { return store.SenderCapabilities{} }
 
-func (limitedSender) Validate(d store.OutboxBatch) error {
-	for _, m := range d.Messages {
+func (limitedSender) Validate(batch store.OutboxBatch) error {
+	for _, m := range batch.Messages {
 		if len(m.Attributes) > 10 {
 			return errors.New("too many attributes")
 		}
@@ -206,8 +206,8 @@ func (limitedSender) Validate(d store.OutboxBatch) error {
 	return nil
 }
 
-func (s limitedSender) Send(_ context.Context, d store.OutboxBatch) error {
-	*s.sent = append(*s.sent, d.Messages...)
+func (s limitedSender) Send(_ context.Context, batch store.OutboxBatch) error {
+	*s.sent = append(*s.sent, batch.Messages...)
 	return nil
 }
 
