@@ -17,14 +17,14 @@ func TestVerdictWaitsForAnUnknownOutcomeInAnyShard(t *testing.T) {
 	timeOut := func(context.Context, *dedupe.Operation) (int, error) { return 0, errors.New("timeout") }
 	for _, id := range []string{"a", "b", "c"} { // Records are sharded by key, and "b" is not in the first shard.
 		synctest.Test(t, func(t *testing.T) {
-			s := testbed{store: emptyTable(t)}
-			if !s.isAttentionIndexEmpty(t.Context()) {
+			bed := testbed{store: emptyTable(t)}
+			if !bed.isAttentionIndexEmpty(t.Context()) {
 				t.Fatal("a new table has a record that needs attention")
 			}
 			cfg := dedupe.Config{Logger: slog.New(slog.DiscardHandler)}
-			client := dedupetest.NewClient(t, s.store, dedupe.AtMostOnce(), cfg)
+			client := dedupetest.NewClient(t, bed.store, dedupe.AtMostOnce(), cfg)
 			_, err := dedupetest.Do(t.Context(), client, dedupe.Key{Operation: "refund", ID: id}, []byte(`{}`), timeOut)
-			if s.isAttentionIndexEmpty(t.Context()) {
+			if bed.isAttentionIndexEmpty(t.Context()) {
 				t.Errorf("key %s: attention index is empty after error %v, want one record", id, err)
 			}
 		})

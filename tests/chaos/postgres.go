@@ -23,32 +23,32 @@ type database struct {
 }
 
 // openPostgres starts the server and its proxy, and creates the tables.
-func (s *testbed) openPostgres(ctx context.Context) error {
+func (bed *testbed) openPostgres(ctx context.Context) error {
 	server, err := pgtest.StartCrashableServer()
 	if err != nil {
 		return err
 	}
-	s.cleanups = append(s.cleanups, server.Stop)
+	bed.cleanups = append(bed.cleanups, server.Stop)
 	pool, err := pgxpool.New(ctx, server.URL())
 	if err != nil {
 		return err
 	}
-	s.cleanups = append(s.cleanups, pool.Close)
+	bed.cleanups = append(bed.cleanups, pool.Close)
 	socket := filepath.Join(pool.Config().ConnConfig.Host, ".s.PGSQL.5432")
-	proxy, err := startPostgresProxy(ctx, socket, s.storeFaults)
+	proxy, err := startPostgresProxy(ctx, socket, bed.storeFaults)
 	if err != nil {
 		return err
 	}
-	s.cleanups = append(s.cleanups, func() { _ = proxy.listener.Close() })
-	s.store = postgres.New(pool)
-	s.db = &database{server: server, pool: pool, proxy: proxy}
+	bed.cleanups = append(bed.cleanups, func() { _ = proxy.listener.Close() })
+	bed.store = postgres.New(pool)
+	bed.db = &database{server: server, pool: pool, proxy: proxy}
 	if _, err := postgres.Migrate(ctx, pool); err != nil {
 		return err
 	}
 	if _, err := pool.Exec(ctx, createLedgerSQL); err != nil {
 		return err
 	}
-	return pool.QueryRow(ctx, "SHOW server_version").Scan(&s.db.version)
+	return pool.QueryRow(ctx, "SHOW server_version").Scan(&bed.db.version)
 }
 
 // crashRepeatedly crashes the server every 10 to 30 seconds until ctx is done. Unless it returns an error, it leaves

@@ -100,8 +100,8 @@ func (p *awsProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.respond(w, r, body, p.faults.pick())
 }
 
-func (p *awsProxy) respond(w http.ResponseWriter, r *http.Request, body []byte, m callFault) {
-	switch m {
+func (p *awsProxy) respond(w http.ResponseWriter, r *http.Request, body []byte, fault callFault) {
+	switch fault {
 	case unsent:
 		panic(http.ErrAbortHandler)
 	case throttled:
@@ -119,13 +119,13 @@ func (p *awsProxy) respond(w http.ResponseWriter, r *http.Request, body []byte, 
 	case noFault, dropped, cut, callFaults:
 	}
 	got, err := p.forward(r, body)
-	if err != nil || m == dropped || m == late {
+	if err != nil || fault == dropped || fault == late {
 		panic(http.ErrAbortHandler)
 	}
 	maps.Copy(w.Header(), got.Header)
 	w.Header().Set("Content-Length", strconv.Itoa(len(got.body)))
 	w.WriteHeader(got.StatusCode)
-	if m == cut {
+	if fault == cut {
 		_, _ = w.Write(got.body[:len(got.body)/2])
 		_ = http.NewResponseController(w).Flush()
 		panic(http.ErrAbortHandler)

@@ -13,21 +13,21 @@ import (
 
 // describeSetup returns a Markdown list of what the run tested. The script that builds this program and starts the
 // servers supplies the commit and the servers' names.
-func (s *testbed) describeSetup() string {
+func (bed *testbed) describeSetup() string {
 	fromScript := func(name string) string { return cmp.Or(os.Getenv("CLAIMONCE_CHAOS_"+name), "not specified") }
 	emulator := fromScript("EMULATOR")
-	if s.useAWSTest {
+	if bed.useAWSTest {
 		emulator = "awstest, this project's own emulator"
 	}
 	records := "DynamoDB on " + emulator
-	if s.db != nil {
-		records = "PostgreSQL " + s.db.version + ", one server with fsync off"
+	if bed.db != nil {
+		records = "PostgreSQL " + bed.db.version + ", one server with fsync off"
 	}
 	recovery, provider := "Lookup", "pays every request, even a duplicate"
-	if s.provider == fakebank.VoidsKeys {
+	if bed.provider == fakebank.VoidsKeys {
 		recovery, provider = "Void", "recognizes and voids keys"
 	}
-	if s.useDiscardStore {
+	if bed.useDiscardStore {
 		recovery, records = "AtMostOnce", "none, because -planted discards all records"
 	}
 	var b strings.Builder
@@ -38,7 +38,7 @@ func (s *testbed) describeSetup() string {
 	add("Topic", fromScript("KAFKA"))
 	add("Recovery strategy", recovery)
 	add("Provider", "a simulated bank that "+provider)
-	add("Longest pause of a worker", s.pause.String())
+	add("Longest pause of a worker", bed.pause.String())
 	add("Machine", fmt.Sprintf("%s/%s, %d cores, %s",
 		runtime.GOOS, runtime.GOARCH, runtime.NumCPU(), runtime.Version()))
 	return b.String()
