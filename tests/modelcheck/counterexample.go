@@ -12,10 +12,10 @@ import (
 // happened. It repeats the breadth-first search, this time linking each state to its parent, and prints one line per
 // move.
 
-// Counterexample returns a description of the shortest path that violates any invariant in p, and the number of moves
+// Counterexample returns a description of the shortest path that violates any invariant in inv, and the number of moves
 // in that path. It returns "" if there is no such path. step is the transition function of the state machine under
 // test.
-func Counterexample(w Scenario, step ApplyFunc, p Invariant) (story string, steps int) {
+func Counterexample(w Scenario, step ApplyFunc, inv Invariant) (story string, steps int) {
 	m := newModel(w, step)
 	type node struct {
 		state worldState
@@ -25,15 +25,15 @@ func Counterexample(w Scenario, step ApplyFunc, p Invariant) (story string, step
 	nodes, seen := []node{{state: start, from: -1}}, newVisitedStateSet()
 	seen.add(start.hash())
 	last, at := int32(-1), int32(0)
-	m.emit = func(d move, s worldState) {
+	m.emit = func(mv move, s worldState) {
 		s.sortWorkers()
 		isNew := seen.shouldExplore(&s)
-		// A move can itself break an invariant (d.broken), even if it leads to a state that needs no further search.
-		if !isNew && d.broken&p == 0 {
+		// A move can itself break an invariant (mv.broken), even if it leads to a state that needs no further search.
+		if !isNew && mv.broken&inv == 0 {
 			return
 		}
 		nodes = append(nodes, node{s, at})
-		if last < 0 && (d.broken|m.violations(&s))&p != 0 {
+		if last < 0 && (mv.broken|m.violations(&s))&inv != 0 {
 			last = int32(len(nodes) - 1) //nolint:gosec // Memory would run out before this overflows.
 		}
 	}
@@ -48,24 +48,24 @@ func Counterexample(w Scenario, step ApplyFunc, p Invariant) (story string, step
 	for i := last; i >= 0; i = nodes[i].from {
 		way = append([]worldState{nodes[i].state}, way...)
 	}
-	return m.describePath(way, p), len(way) - 1
+	return m.describePath(way, inv), len(way) - 1
 }
 
 // describePath replays a path and describes each move. It gives the workers stable numbers, because sorting changes
 // their indexes from one state to the next.
-func (m *model) describePath(way []worldState, p Invariant) string {
+func (m *model) describePath(way []worldState, inv Invariant) string {
 	var b strings.Builder
 	names, named := [3]int{}, 0
 	for i := range way[:len(way)-1] {
 		s := way[i]
 		var next worldState
 		did := move{actor: theStore, description: "?"}
-		m.emit = func(d move, then worldState) {
+		m.emit = func(mv move, then worldState) {
 			unsorted := then
 			then.sortWorkers()
 			// Several moves may lead to the next state. Prefer one that breaks the invariant.
-			if then == way[i+1] && (did.description == "?" || d.broken&p != 0) {
-				next, did = unsorted, d
+			if then == way[i+1] && (did.description == "?" || mv.broken&inv != 0) {
+				next, did = unsorted, mv
 			}
 		}
 		m.emitSuccessorStates(&s)
@@ -74,7 +74,7 @@ func (m *model) describePath(way []worldState, p Invariant) string {
 			names[did.actor] = named
 		}
 		fmt.Fprintf(&b, "%3d. %s\n", i+1, m.describeMove(did, names, &way[i], &next))
-		if broken := (did.broken | m.violations(&next)) & p; broken != 0 {
+		if broken := (did.broken | m.violations(&next)) & inv; broken != 0 {
 			fmt.Fprintf(&b, "     BROKEN: %v\n", broken)
 		}
 		before := names
@@ -85,26 +85,26 @@ func (m *model) describePath(way []worldState, p Invariant) string {
 	return b.String()
 }
 
-func (m *model) describeMove(d move, names [3]int, before, after *worldState) string {
+func (m *model) describeMove(mv move, names [3]int, before, after *worldState) string {
 	who := [...]string{"", "time: ", "network: ", "provider: ", "reconciler: ", "operator: ", "store: "}
 	var text string
-	// d.actor is either a worker's index or a negated index into who.
-	if d.actor >= 0 {
-		text = fmt.Sprintf("worker %d ", names[d.actor])
+	// mv.actor is either a worker's index or a negated index into who.
+	if mv.actor >= 0 {
+		text = fmt.Sprintf("worker %d ", names[mv.actor])
 	} else {
-		text = who[-d.actor]
+		text = who[-mv.actor]
 	}
-	text += d.description
-	if d.verb != nothing { // The move sent an event to the state machine.
-		if d.description != "" {
+	text += mv.description
+	if mv.verb != nothing { // The move sent an event to the state machine.
+		if mv.description != "" {
 			text += ": "
 		}
-		text += fmt.Sprintf("%s → %s", d.verb, d.result)
+		text += fmt.Sprintf("%s → %s", mv.verb, mv.result)
 	}
-	if d.clock != noSkew {
-		text += fmt.Sprintf(" (its clock is fast by %v)", d.clock.duration())
+	if mv.clock != noSkew {
+		text += fmt.Sprintf(" (its clock is fast by %v)", mv.clock.duration())
 	}
-	if before.record != after.record && d.actor != theTime {
+	if before.record != after.record && mv.actor != theTime {
 		text += "  [" + m.recordOf(after).String() + "]"
 	}
 	parts := []string{text}

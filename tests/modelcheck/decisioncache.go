@@ -89,22 +89,22 @@ func newDecisionCache(step ApplyFunc, r rules.Rules, claim rules.Claim) *decisio
 // absent is the ID that represents a missing record.
 const absent = 0
 
-// internRecord returns the ID of s, assigning one if s has not been seen before.
-func (dc *decisionCache) internRecord(s abstractRecord) uint16 {
+// internRecord returns the ID of r, assigning one if r has not been seen before.
+func (dc *decisionCache) internRecord(r abstractRecord) uint16 {
 	// The time of the first attempt is used only to tell when the provider may forget an idempotency key. If no key TTL
 	// is configured (only SameKey sets one), clear the time so that equivalent records share an ID.
 	if dc.rules.DownstreamKeyTTL == 0 {
-		s.firstAttempt = unset
-		s = s.normalized()
+		r.firstAttempt = unset
+		r = r.normalized()
 	}
-	id, ok := dc.ids[s]
+	id, ok := dc.ids[r]
 	if !ok {
 		if len(dc.shapes) > math.MaxUint16 {
 			panic("modelcheck: too many distinct records; make sure that every counter is bounded")
 		}
 		id = uint16(len(dc.shapes)) //nolint:gosec // The range is checked above.
-		dc.ids[s] = id
-		dc.shapes = append(dc.shapes, s)
+		dc.ids[r] = id
+		dc.shapes = append(dc.shapes, r)
 		dc.decisions = append(dc.decisions, [stepReportCount][]ruleDecision{})
 		dc.shapesAfterJump = append(dc.shapesAfterJump, [timeJumpCount]uint16{})
 		dc.strandings = append(dc.strandings, unexamined)
@@ -117,22 +117,22 @@ func (dc *decisionCache) decide(id uint16, v eventKind, owns bool, s clockSkew) 
 	return dc.decideWithStepProgress(workerStepReport{}, id, v, owns, s)
 }
 
-// decideWithStepProgress is like decide, but the event also carries the worker's step progress p.
+// decideWithStepProgress is like decide, but the event also carries the worker's step progress from report.
 func (dc *decisionCache) decideWithStepProgress(
-	p workerStepReport, id uint16, v eventKind, owns bool, s clockSkew,
+	report workerStepReport, id uint16, v eventKind, owns bool, s clockSkew,
 ) ruleDecision {
 	// A page has one slot for each combination of event kind, clock skew and ownership.
-	page := dc.decisions[id][p.packBits()]
+	page := dc.decisions[id][report.packBits()]
 	if page == nil {
 		page = make([]ruleDecision, int(verbs)*int(skews)*2)
-		dc.decisions[id][p.packBits()] = page
+		dc.decisions[id][report.packBits()] = page
 	}
 	at := (int(v)*int(skews) + int(s)) * 2
 	if owns {
 		at++
 	}
 	if !page[at].known {
-		page[at] = dc.decideUncached(id, eventWithCaller{v, p, dc.buildRuleEvent(v, p), owns, s})
+		page[at] = dc.decideUncached(id, eventWithCaller{v, report, dc.buildRuleEvent(v, report), owns, s})
 	}
 	return page[at]
 }
@@ -146,28 +146,28 @@ type eventWithCaller struct {
 	clock    clockSkew
 }
 
-func (dc *decisionCache) decideUncached(id uint16, o eventWithCaller) ruleDecision {
+func (dc *decisionCache) decideUncached(id uint16, ev eventWithCaller) ruleDecision {
 	owner := theirs
-	if o.isOwner {
+	if ev.isOwner {
 		owner = mine
 	}
 	rec := dc.shapes[id].toStoreRecord(owner)
-	d := dc.apply(dc.rules, rec, o.event, fixedNow().Add(o.clock.duration()))
-	a := ruleDecision{known: true, write: d.Write, outcome: d.Outcome, next: id, broken: dc.violations(rec, o, d)}
+	d := dc.apply(dc.rules, rec, ev.event, fixedNow().Add(ev.clock.duration()))
+	rd := ruleDecision{known: true, write: d.Write, outcome: d.Outcome, next: id, broken: dc.violations(rec, ev, d)}
 	if !d.Write {
-		return a
+		return rd
 	}
-	a.next = dc.internRecord(abstractRecordOf(*d.Next))
+	rd.next = dc.internRecord(abstractRecordOf(*d.Next))
 	// KeyEpoch is a counter in each step's key. An operator's retry may raise it, so that the provider does not replay
 	// a cached decline.
-	a.newKeys = d.Next.Downstream.KeyEpoch > rec.Downstream.KeyEpoch
+	rd.newKeys = d.Next.Downstream.KeyEpoch > rec.Downstream.KeyEpoch
 	switch {
 	case d.Next.Lease.Owner == nobody: // An operator's decision revoked the last worker's ownership.
-		a.owner = ownedByNobody
-	case d.Next.Lease.Owner == mine && !o.isOwner: // The caller created the record or took it over.
-		a.owner = ownedByCaller
+		rd.owner = ownedByNobody
+	case d.Next.Lease.Owner == mine && !ev.isOwner: // The caller created the record or took it over.
+		rd.owner = ownedByCaller
 	}
-	return a
+	return rd
 }
 
 // A timeJump is an amount by which the clock advances in one move: half a lease, a day, or the window for which a
@@ -183,15 +183,15 @@ const (
 
 func (j timeJump) length() time.Duration { return [timeJumpCount]time.Duration{tick, day, window}[j] }
 
-func (dc *decisionCache) recordAfterTimeJump(id uint16, s timeJump) uint16 {
+func (dc *decisionCache) recordAfterTimeJump(id uint16, jump timeJump) uint16 {
 	if id == absent {
 		return id
 	}
-	if dc.shapesAfterJump[id][s] == 0 { // 0 means not cached, since aging never yields the absent record (ID 0).
-		next := dc.internRecord(dc.shapes[id].agedBy(s.length()))
-		dc.shapesAfterJump[id][s] = next
+	if dc.shapesAfterJump[id][jump] == 0 { // 0 means not cached, since aging never yields the absent record (ID 0).
+		next := dc.internRecord(dc.shapes[id].agedBy(jump.length()))
+		dc.shapesAfterJump[id][jump] = next
 	}
-	return dc.shapesAfterJump[id][s]
+	return dc.shapesAfterJump[id][jump]
 }
 
 // mayLookUpAtProvider reports whether a reconciler with clock skew s may query the provider about the record. The
@@ -260,22 +260,22 @@ func (k eventKind) String() string {
 
 func (k eventKind) isByOperator() bool { return k >= operatorCompleted }
 
-func (dc *decisionCache) buildRuleEvent(v eventKind, p workerStepReport) rules.Event {
-	all := &dc.events[p.packBits()]
+func (dc *decisionCache) buildRuleEvent(v eventKind, report workerStepReport) rules.Event {
+	all := &dc.events[report.packBits()]
 	if all[claim] == nil {
-		*all = dc.ruleEventsByKind(p)
+		*all = dc.ruleEventsByKind(report)
 	}
 	return all[v]
 }
 
 // ruleEventsByKind builds an event of each kind. The caller always uses the same token, so whether it is the owner
 // depends only on the token in the record.
-func (dc *decisionCache) ruleEventsByKind(p workerStepReport) [verbs]rules.Event {
+func (dc *decisionCache) ruleEventsByKind(report workerStepReport) [verbs]rules.Event {
 	c := dc.claim
 	// Only SameKey sets a key TTL. In production, an operator resolves unknown outcomes under SameKey, but the model
 	// also lets a reconciler do so. The rules accept that reconciler only if its event sets ReliesOnKey.
 	keyed := dc.rules.DownstreamKeyTTL > 0
-	ends := p.stepOutcomes()
+	ends := report.stepOutcomes()
 	release := func(cause rules.ReleaseCause) rules.ReleaseClaim {
 		return rules.ReleaseClaim{Owner: mine, Cause: cause, StepOutcomes: ends}
 	}
@@ -300,9 +300,9 @@ func (dc *decisionCache) ruleEventsByKind(p workerStepReport) [verbs]rules.Event
 	return [verbs]rules.Event{
 		claim: c, renew: rules.RenewLease{Owner: mine, StepOutcomes: ends},
 		startStep: rules.StartStep{
-			Owner: mine, Step: p.step.String(), StepOutcomes: ends, EndedSteps: stepNames()[:p.step],
+			Owner: mine, Step: report.step.String(), StepOutcomes: ends, EndedSteps: stepNames()[:report.step],
 		},
-		startRenamedStep: rules.StartStep{Owner: mine, Step: renamed.String(), EndedSteps: stepNames()[:p.step]},
+		startRenamedStep: rules.StartStep{Owner: mine, Step: renamed.String(), EndedSteps: stepNames()[:report.step]},
 		complete:         rules.Complete{Owner: mine, Result: &store.Result{Status: 200}},
 		fail:             rules.FailPermanently{Owner: mine, StepOutcomes: ends},
 		resolveHappened:  happened(resolve(store.StateRetryable, false)),

@@ -28,34 +28,34 @@ func Compare(seed uint64, steps int) string {
 		before := b.shapes[id]
 		var did string
 		if r.IntN(3) == 0 {
-			s := timeJump(r.IntN(int(aWindow)))
+			jump := timeJump(r.IntN(int(aWindow)))
 			// The model advances through the window in a single jump, so one-day jumps must not add up to a full
 			// window.
 			x := relativeTimeOf(whole.ExpiresAt)
 			if before.canExpire() && x != unset && x > relativeTime(day) &&
 				(r.IntN(2) == 0 || x <= 2*relativeTime(day)) {
-				s = aWindow
+				jump = aWindow
 				whole = earlier(whole, time.Duration(x)-maxClockSkew)
 			} else {
-				whole = earlier(whole, s.length())
+				whole = earlier(whole, jump.length())
 			}
-			id, did = b.recordAfterTimeJump(id, s), s.length().String()
+			id, did = b.recordAfterTimeJump(id, jump), jump.length().String()
 		} else {
 			v, s := eventKind(1+r.IntN(int(verbs)-1)), clockSkew(r.IntN(int(farOff)))
 			if v == endOfOwnerVerbs {
 				continue
 			}
 			owns := owned && r.IntN(2) == 0
-			p := anyProgress(r)
-			d := b.rules.Apply(new(asOwnedBy(whole, owns)), b.buildRuleEvent(v, p), fixedNow().Add(s.duration()))
-			a := b.decideWithStepProgress(p, id, v, owns, s)
+			report := anyProgress(r)
+			d := b.rules.Apply(new(asOwnedBy(whole, owns)), b.buildRuleEvent(v, report), fixedNow().Add(s.duration()))
+			rd := b.decideWithStepProgress(report, id, v, owns, s)
 			did = fmt.Sprintf("%v (owner: %v, %v ahead)", v, owns, s.duration())
-			if a.outcome != d.Outcome || a.write != d.Write {
+			if rd.outcome != d.Outcome || rd.write != d.Write {
 				return fmt.Sprintf("step %d, %s on %v: got %v for the abstract record but %v for the full record",
-					n, did, before, a.outcome, d.Outcome)
+					n, did, before, rd.outcome, d.Outcome)
 			}
 			if d.Write {
-				whole, id = *d.Next, a.next
+				whole, id = *d.Next, rd.next
 				// After an operator's override, the record has no owner until the next claim.
 				owned = whole.Lease.Owner == mine || owned && whole.Lease.Owner != nobody
 			}

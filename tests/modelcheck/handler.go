@@ -84,10 +84,10 @@ func (m *model) nextStep(step stepID, end stepOutcome) eventKind {
 
 // skipStoredSteps skips the steps that the record shows as completed or declined. It returns the handler's next store
 // call and the step that the handler has reached.
-func (m *model) skipStoredSteps(x *abstractRecord) (eventKind, stepID) {
+func (m *model) skipStoredSteps(rec *abstractRecord) (eventKind, stepID) {
 	for step := reserve; ; step++ {
 		end := stepCompleted
-		if state := x.find(step).state; state == store.StepDeclined {
+		if state := rec.find(step).state; state == store.StepDeclined {
 			end = declined
 		} else if state != store.StepCompleted {
 			return startStep, step

@@ -70,7 +70,7 @@ const (
 )
 
 // String returns the invariants' names.
-func (p Invariant) String() string {
+func (inv Invariant) String() string {
 	names := []string{
 		"at most one effect", "the record never denies an actual effect", "completed records stay completed",
 		"fencing tokens increase", "no record gets stuck unnoticed",
@@ -82,20 +82,20 @@ func (p Invariant) String() string {
 	}
 	var broken []string
 	for i, name := range names {
-		if p&(1<<i) != 0 {
+		if inv&(1<<i) != 0 {
 			broken = append(broken, name)
 		}
 	}
 	return strings.Join(broken, ", ")
 }
 
-// violations returns the invariants violated by d, the state machine's decision for event o on rec. Most checks for
+// violations returns the invariants violated by d, the state machine's decision for event ev on rec. Most checks for
 // data loss are skipped if the record has expired or the caller's clock skew exceeds what the rules tolerate (farOff).
 // [model.violations] checks the invariants that depend on the whole state.
-func (dc *decisionCache) violations(rec store.Record, o eventWithCaller, d rules.Decision) (p Invariant) {
-	v := o.verb
-	owns := o.isOwner
-	s := o.clock
+func (dc *decisionCache) violations(rec store.Record, ev eventWithCaller, d rules.Decision) (inv Invariant) {
+	v := ev.verb
+	owns := ev.isOwner
+	s := ev.clock
 	// counts is true if the record exists and, according to an accurate clock, has not expired.
 	counts := rec.State != store.StateAbsent && (rec.ExpiresAt.IsZero() || rec.ExpiresAt.After(fixedNow()))
 	// Renewals, step starts and outcome reports require ownership. Withdrawing a claim does not, because a worker whose
@@ -103,7 +103,7 @@ func (dc *decisionCache) violations(rec store.Record, o eventWithCaller, d rules
 	byOwner := v > claim && v < endOfOwnerVerbs && v != withdraw && v != withdrawKnown && v != withdrawBefore
 	add := func(broken bool, which Invariant) {
 		if broken {
-			p |= which
+			inv |= which
 		}
 	}
 	add(byOwner && !owns && d.Write, OwnersOnly)
@@ -118,78 +118,78 @@ func (dc *decisionCache) violations(rec store.Record, o eventWithCaller, d rules
 	// the record for reconcilers and operators.
 	must := d.Outcome == outcome.Exhausted || d.Next.State == store.StateUnknown
 	add(d.Write && must && (d.Next.Attention.Reasons == 0 || d.Next.Attention.At.IsZero()), NoneStranded)
-	add(d.Write && !dc.fencingTokenIncreases(rec, o, counts), FenceRises)
+	add(d.Write && !dc.fencingTokenIncreases(rec, ev, counts), FenceRises)
 	if counts && s != farOff {
-		p |= dc.stepViolations(rec, o, d) | terminalStateViolations(rec, v, d) | unclearResultViolations(rec, o, d)
+		inv |= dc.stepViolations(rec, ev, d) | terminalStateViolations(rec, v, d) | unclearResultViolations(rec, ev, d)
 	}
 	// Try the same claim with a different fingerprint. The rules must reject it as a reused key.
 	if v == claim && counts && s != farOff {
-		c, _ := o.event.(rules.Claim)
+		c, _ := ev.event.(rules.Claim)
 		c.Fingerprint = other
 		reuse := dc.apply(dc.rules, rec, c, fixedNow().Add(s.duration()))
 		add(reuse.Write || reuse.Outcome != outcome.KeyReuse, OneRequest)
 	}
-	return p
+	return inv
 }
 
 // stepViolations checks what a single decision does with completed steps.
-func (dc *decisionCache) stepViolations(rec store.Record, o eventWithCaller, d rules.Decision) (p Invariant) {
+func (dc *decisionCache) stepViolations(rec store.Record, ev eventWithCaller, d rules.Decision) (inv Invariant) {
 	next := abstractRecordOf(*d.Next)
 	// Failed means "no effect", which a completed step contradicts.
 	if d.Write && next.state == store.StateFailed && rec.State != next.state && next.isPartlyCompleted() {
-		p |= NoFalseNothing
+		inv |= NoFalseNothing
 	}
 	// The events from fail to markUnknown report an unsuccessful attempt. If the owner reached the transfer step
 	// without saving the completion of the reserve step, its report must save it, or a retry could reserve the money
 	// again.
-	reports := o.isOwner && o.verb >= fail && o.verb <= markUnknown && next.state != store.StateCompleted
-	if reports && o.progress.previousStepUnsaved && o.progress.step == transfer && !next.find(reserve).isCompleted() {
-		p |= OwnerReportCounts
+	reports := ev.isOwner && ev.verb >= fail && ev.verb <= markUnknown && next.state != store.StateCompleted
+	if reports && ev.progress.previousStepUnsaved && ev.progress.step == transfer && !next.find(reserve).isCompleted() {
+		inv |= OwnerReportCounts
 	}
 	// A reconciler or an operator has confirmed the interrupted step. The next claim must succeed, or the rest of the
 	// handler would not run.
-	if d.Write && (o.verb == resolveHappened || o.verb == operatorHappened) && next.state == store.StateRetryable &&
+	if d.Write && (ev.verb == resolveHappened || ev.verb == operatorHappened) && next.state == store.StateRetryable &&
 		dc.apply(dc.rules, *d.Next, dc.buildRuleEvent(claim, workerStepReport{}),
 			fixedNow()).Outcome != outcome.Claimed {
-		p |= NoneStranded
+		inv |= NoneStranded
 	}
-	return p
+	return inv
 }
 
 // terminalStateViolations checks that a single decision neither reopens a finished record nor erases its history.
-func terminalStateViolations(rec store.Record, v eventKind, d rules.Decision) (p Invariant) {
+func terminalStateViolations(rec store.Record, v eventKind, d rules.Decision) (inv Invariant) {
 	next := d.Next
 	if rec.State == store.StateCompleted && next.State != rec.State {
-		p |= CompletedStays
+		inv |= CompletedStays
 	}
 	kept := abstractStepsOf(next)
 	for _, was := range abstractStepsOf(&rec) {
 		if was.isCompleted() && !kept.find(was.step).isCompleted() {
-			p |= NothingErased
+			inv |= NothingErased
 		}
 	}
 	if next.Fingerprint != rec.Fingerprint {
-		p |= NothingErased
+		inv |= NothingErased
 	}
 	// A terminated record may still become completed, without running the handler, if it turns out to have been paid.
 	stopped := next.State == store.StateTerminated || next.State == store.StateCompleted
 	runs := d.Outcome == outcome.Claimed || v == startStep && d.Outcome == outcome.Applied
 	if rec.State == store.StateTerminated && v != overrideAllowRetry && (runs || !stopped) {
-		p |= TerminatedStays
+		inv |= TerminatedStays
 	}
 	// EndedBy identifies the operator who ended the operation, so this also catches a later write that marks such a
 	// record as failed.
 	if d.Write && next.State == store.StateFailed && (v.isByOperator() || next.EndedBy != "") {
-		p |= NoOperatorFails
+		inv |= NoOperatorFails
 	}
-	return p
+	return inv
 }
 
 // unclearResultViolations checks that a single decision stores the owner's unclear result, and leaves a stored one to
 // an operator.
-func unclearResultViolations(rec store.Record, o eventWithCaller, d rules.Decision) Invariant {
-	reported := o.verb == unclearResult && o.isOwner && isUnresolvedOrRetryable(rec.State)
-	stored := rec.ReasonCode == store.ReasonUnclearResult && !o.verb.isByOperator()
+func unclearResultViolations(rec store.Record, ev eventWithCaller, d rules.Decision) Invariant {
+	reported := ev.verb == unclearResult && ev.isOwner && isUnresolvedOrRetryable(rec.State)
+	stored := rec.ReasonCode == store.ReasonUnclearResult && !ev.verb.isByOperator()
 	awaitsOperator := d.Next.State == store.StateUnknown && d.Next.ReasonCode == store.ReasonUnclearResult &&
 		d.Next.Reconcile.Owner == ""
 	if (reported || stored) && !awaitsOperator {
@@ -206,8 +206,8 @@ func isUnresolvedOrRetryable(s store.State) bool {
 // raises it. Abstract records omit the token, so the function tries several values and also checks that nothing else
 // depends on them. A token is derived from the claim's time in milliseconds, so the values range from an old claim to
 // one made with a fast clock. counts is false for an absent or expired record.
-func (dc *decisionCache) fencingTokenIncreases(rec store.Record, o eventWithCaller, counts bool) bool {
-	v, s := o.verb, o.clock
+func (dc *decisionCache) fencingTokenIncreases(rec store.Record, ev eventWithCaller, counts bool) bool {
+	v, s := ev.verb, ev.clock
 	latest := fixedNow()
 	if !counts {
 		latest = fixedNow().Add(-window + 2*maxClockSkew) // An expired record's last claim is at least this old.
@@ -217,10 +217,10 @@ func (dc *decisionCache) fencingTokenIncreases(rec store.Record, o eventWithCall
 	if rec.State == store.StateAbsent || s == farOff || rec.Partial() && v != claim {
 		return true
 	}
-	plain := abstractRecordOf(*dc.apply(dc.rules, rec, o.event, fixedNow().Add(s.duration())).Next)
+	plain := abstractRecordOf(*dc.apply(dc.rules, rec, ev.event, fixedNow().Add(s.duration())).Next)
 	for _, before := range []time.Duration{day, tick, 0, -maxClockSkew, -maxClockSkew - time.Millisecond} {
 		rec.Lease.Fence = latest.Add(-before).UnixMilli()
-		d := dc.apply(dc.rules, rec, o.event, fixedNow().Add(s.duration()))
+		d := dc.apply(dc.rules, rec, ev.event, fixedNow().Add(s.duration()))
 		claimed := v == claim && d.Next.State == store.StateInProgress
 		fence := d.Next.Lease.Fence
 		if fence < rec.Lease.Fence || claimed && fence == rec.Lease.Fence || abstractRecordOf(*d.Next) != plain {
@@ -231,21 +231,21 @@ func (dc *decisionCache) fencingTokenIncreases(rec store.Record, o eventWithCall
 }
 
 // violations returns the invariants that s violates.
-func (m *model) violations(s *worldState) (p Invariant) {
-	x := m.recordOf(s)
+func (m *model) violations(s *worldState) (inv Invariant) {
+	rec := m.recordOf(s)
 	for step := range renamed { // Visit the real steps. s.bank holds the provider's state for each.
 		if s.bank[step] != (providerStepState{}) {
-			p |= m.stepViolations(s, step)
+			inv |= m.stepViolations(s, step)
 		}
 	}
 	// A payout must not both transfer the money and release its hold. If its record is completed and unexpired, it must
 	// have reserved the money and done one of the two (lastEffectHappened).
 	undone := s.bank[transfer].effects > 0 && s.bank[releaseHold].effects > 0
-	if undone || m.Payout && x.state == store.StateCompleted && m.hasLiveRecord(s) && !m.lastEffectHappened(s) {
-		p |= PayoutIsConsistent
+	if undone || m.Payout && rec.state == store.StateCompleted && m.hasLiveRecord(s) && !m.lastEffectHappened(s) {
+		inv |= PayoutIsConsistent
 	}
 	if m.cache.isStuckUnnoticedCached(s.record) {
-		p |= NoneStranded
+		inv |= NoneStranded
 	}
 	// Count the workers that are in their handler and believe that they hold the lease, because their last confirmed
 	// write was less than one lease duration ago.
@@ -254,38 +254,38 @@ func (m *model) violations(s *worldState) (p Invariant) {
 		trusting += boolToInt((w.stage == running || w.stage == acting) && w.confirmedWriteAge < trusted)
 	}
 	if trusting > 1 {
-		p |= OneLeaseHolder
+		inv |= OneLeaseHolder
 	}
-	return p
+	return inv
 }
 
 // stepViolations checks the invariants that apply to a single step.
-func (m *model) stepViolations(s *worldState, step stepID) (p Invariant) {
-	x, at := m.recordOf(s), s.bank[step]
-	key := x.downstreamKey(step).bitMask()
-	nothingRuns := x.state == store.StateAbsent || x.state == store.StateRetryable
+func (m *model) stepViolations(s *worldState, step stepID) (inv Invariant) {
+	rec, at := m.recordOf(s), s.bank[step]
+	key := rec.downstreamKey(step).bitMask()
+	nothingRuns := rec.state == store.StateAbsent || rec.state == store.StateRetryable
 	if at.effects > 1 {
-		p |= EffectAtMostOnce
+		inv |= EffectAtMostOnce
 	}
 	// The next attempt would send this idempotency key, which the provider rejects forever.
 	if nothingRuns && at.voidedKeys&key != 0 {
-		p |= NoVoidedKeyUsed
+		inv |= NoVoidedKeyUsed
 	}
 	// The remaining checks look for a repeated effect, which the rules prevent only until the record expires.
 	if at.effects == 0 || s.windowJustEnded {
-		return p
+		return inv
 	}
 	next := m.cache.decide(s.record, claim, false, noSkew)
 	claimable := next.outcome == outcome.Claimed
 	// In these states, the record asserts that the step had no effect unless it is shown as completed. The exception is
 	// a terminated job that is marked as possibly having had an effect (endedInDoubt).
-	denied := x.state == store.StateFailed || x.state == store.StateTerminated && !x.endedInDoubt ||
-		x.find(step).state == store.StepDeclined
+	denied := rec.state == store.StateFailed || rec.state == store.StateTerminated && !rec.endedInDoubt ||
+		rec.find(step).state == store.StepDeclined
 	// If the step took effect but is not recorded as completed, the record must not assert that it had no effect. An
 	// absent or retryable record may then be claimed only if the provider remembers the key and would deduplicate the
 	// retry.
 	if m.hasUnrecordedEffect(s, step) && (denied || nothingRuns && claimable && at.knownKeys&key == 0) {
-		p |= NoFalseNothing
+		inv |= NoFalseNothing
 	}
 	// Suppose that the next claim comes from a deploy that has renamed this step. The new name gives a new idempotency
 	// key, so the rules must refuse to start it.
@@ -293,10 +293,10 @@ func (m *model) stepViolations(s *worldState, step stepID) (p Invariant) {
 		started := m.cache.decideWithStepProgress(workerStepReport{step: step}, next.next, startRenamedStep, true,
 			noSkew)
 		if started.outcome == outcome.Applied {
-			p |= NoRename
+			inv |= NoRename
 		}
 	}
-	return p
+	return inv
 }
 
 // A cachedStuckVerdict caches the result of isStuckUnnoticed.
@@ -323,21 +323,21 @@ func (dc *decisionCache) isStuckUnnoticedCached(id uint16) bool {
 }
 
 func (dc *decisionCache) isStuckUnnoticed(id uint16) bool {
-	s := dc.shapes[id]
+	r := dc.shapes[id]
 	// A record at the end of its retention period needs no attention if it is merely waiting for a retry, meaning that
 	// it is not flagged, has no completed step and is not in doubt (canExpire).
-	expires := s.expires < relativeTime(window)
-	if s.state == store.StateAbsent || s.isTerminal() || expires && s.canExpire() {
+	expires := r.expires < relativeTime(window)
+	if r.state == store.StateAbsent || r.isTerminal() || expires && r.canExpire() {
 		return false
 	}
 	then := dc.recordAfterTimeJump(dc.recordAfterTimeJump(id, aDay), aDay)
-	if s.attentionReason == 0 { // The record is not flagged yet, so the scan's beginReconcile must flag it.
-		a := dc.decide(then, beginReconcile, false, noSkew)
-		then = a.next
-		if !a.write || dc.shapes[then].attentionReason == 0 {
+	if r.attentionReason == 0 { // The record is not flagged yet, so the scan's beginReconcile must flag it.
+		rd := dc.decide(then, beginReconcile, false, noSkew)
+		then = rd.next
+		if !rd.write || dc.shapes[then].attentionReason == 0 {
 			return true
 		}
 	}
-	a := dc.decide(then, operatorCompleted, false, noSkew)
-	return !a.write || dc.shapes[a.next].state != store.StateCompleted
+	rd := dc.decide(then, operatorCompleted, false, noSkew)
+	return !rd.write || dc.shapes[rd.next].state != store.StateCompleted
 }

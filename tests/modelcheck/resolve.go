@@ -13,22 +13,22 @@ import "github.com/claimonce/claimonce/store"
 // reconcilerMoves explores the next moves of reconciler j: lock the record, query the provider, write the resolution,
 // or stop.
 func (m *model) reconcilerMoves(s *worldState, j int) {
-	a := &s.reconcilers[j]
-	if a.stage != free {
+	r := &s.reconcilers[j]
+	if r.stage != free {
 		n := *s
 		n.reconcilers[j] = reconcilerState{}
 		m.emit(move{actor: theReconciler, description: "stops"}, n)
 	}
-	switch a.stage {
+	switch r.stage {
 	case free:
 		m.exploreBeginReconcile(s, j)
 	case taken:
 		m.exploreProviderLookup(s, j)
 	case lookedUp:
-		if !a.current {
+		if !r.current {
 			return // The record has changed since it was locked, so the conditional write would fail.
 		}
-		for _, v := range m.possibleResolutions(a) {
+		for _, v := range m.possibleResolutions(r) {
 			n := *s
 			decided := m.applyDecision(&n, v, noWorker, noSkew)
 			n.reconcilers[j] = reconcilerState{}
@@ -40,13 +40,13 @@ func (m *model) reconcilerMoves(s *worldState, j int) {
 // possibleResolutions returns the resolutions that a reconciler may write after its lookup. Finding the effect
 // completes the operation only if the handler consists of that single call. Any other handler with steps must run again
 // to execute its remaining code.
-func (m *model) possibleResolutions(a *reconcilerState) []eventKind {
+func (m *model) possibleResolutions(r *reconcilerState) []eventKind {
 	switch {
-	case a.found && m.isJob(): // A reconciler can confirm only a step. A job has none, so an operator completes it.
+	case r.found && m.isJob(): // A reconciler can confirm only a step. A job has none, so an operator completes it.
 		return []eventKind{operatorCompleted}
-	case a.found && !m.Payout && !m.OneStep: // The handler is a consumer.Call, with no code after its step.
+	case r.found && !m.Payout && !m.OneStep: // The handler is a consumer.Call, with no code after its step.
 		return []eventKind{resolveCompleted}
-	case a.found:
+	case r.found:
 		return []eventKind{resolveHappened}
 	case m.Provider == VoidsKeys: // No late request can pay any more, so it is also safe to fail the operation.
 		return []eventKind{voidRetryable, resolveFailed}
@@ -71,13 +71,13 @@ func (m *model) exploreBeginReconcile(s *worldState, j int) {
 		}
 		n.faultsUsed.reconciliations++
 		n.faultsUsed.clocks += boolToInt(c == farOff)
-		x := m.recordOf(&n)
+		rec := m.recordOf(&n)
 		// The write may only have flagged the record for attention. Proceed to a lookup if the outcome is unknown and
 		// the reconciler can tell which provider call was interrupted: the record names it, or the handler makes just
 		// one call.
-		if step, named := x.interruptedStep(); x.state == store.StateUnknown && (named || !m.Payout) {
+		if step, named := rec.interruptedStep(); rec.state == store.StateUnknown && (named || !m.Payout) {
 			n.reconcilers[j] = reconcilerState{
-				stage: taken, current: true, step: step, voidKeyLimit: x.downstreamKey(step),
+				stage: taken, current: true, step: step, voidKeyLimit: rec.downstreamKey(step),
 			}
 		}
 		m.emit(move{actor: theReconciler, verb: v, result: decided.outcome, clock: c, broken: decided.broken}, n)
@@ -85,23 +85,23 @@ func (m *model) exploreBeginReconcile(s *worldState, j int) {
 }
 
 func (m *model) exploreProviderLookup(s *worldState, j int) {
-	a := &s.reconcilers[j]
+	r := &s.reconcilers[j]
 	for _, c := range m.possibleSkews(s) {
 		// The reconciler waits long enough for in-flight requests to arrive. If the record has changed since it was
 		// locked (!current), the reconciler does not see the new timestamps, so the model lets it query at any time.
-		if a.current && !m.cache.mayLookUpAtProvider(s.record, c) {
+		if r.current && !m.cache.mayLookUpAtProvider(s.record, c) {
 			continue
 		}
 		n := *s
 		n.faultsUsed.clocks += boolToInt(c == farOff)
 		does := "asks the provider"
 		if m.Provider == VoidsKeys {
-			n.bank[a.step].voidedKeys |= a.voidKeyLimit.olderGenerationsMask()
+			n.bank[r.step].voidedKeys |= r.voidKeyLimit.olderGenerationsMask()
 			does = "voids the older keys at the provider"
 		}
 		b := &n.reconcilers[j]
 		b.stage = lookedUp
-		b.found = s.bank[a.step].effects > 0
+		b.found = s.bank[r.step].effects > 0
 		if b.found {
 			does += ": it took effect"
 		} else {
@@ -118,13 +118,13 @@ func (m *model) operatorMoves(s *worldState) {
 	if s.faultsUsed.operatorActions == m.OperatorActions {
 		return
 	}
-	x := m.recordOf(s)
-	if x.state == store.StateCompleted { // The rules must protect a completed record from operator mistakes.
+	rec := m.recordOf(s)
+	if rec.state == store.StateCompleted { // The rules must protect a completed record from operator mistakes.
 		m.exploreOperatorActions(s, operatorRetryable, operatorTerminated, operatorFailed, overrideAllowRetry)
 		return
 	}
-	if x.state == store.StateFailed || x.state == store.StateRetryable && x.doubt == store.UnknownEffectNone &&
-		!x.isPartlyCompleted() {
+	if rec.state == store.StateFailed || rec.state == store.StateRetryable && rec.doubt == store.UnknownEffectNone &&
+		!rec.isPartlyCompleted() {
 		// The record shows that nothing took effect, so the operator terminates the operation without checking with the
 		// provider.
 		m.exploreOperatorActions(s, operatorTerminated)
@@ -134,14 +134,14 @@ func (m *model) operatorMoves(s *worldState) {
 	// The operator checks with the provider after waiting long enough for in-flight requests to arrive. A retryable
 	// record may no longer have the timestamps that determine this delay, so in that case the model requires that
 	// nothing is in flight.
-	if m.cache.mayLookUpAtProvider(s.record, noSkew) && (x.state != store.StateRetryable || !s.hasCallInFlight()) {
+	if m.cache.mayLookUpAtProvider(s.record, noSkew) && (rec.state != store.StateRetryable || !s.hasCallInFlight()) {
 		if m.lastEffectHappened(s) {
 			m.exploreOperatorActions(s, operatorCompleted)
 		} else if !unrecorded { // Every effect is recorded, so the operator can confirm that nothing else happened.
 			m.exploreOperatorActions(s, operatorRetryable, operatorTerminated, operatorFailed)
 		}
 		// The interrupted step of a multi-step handler took effect. The operator records that, so a retry skips it.
-		if step, ok := x.interruptedStep(); ok && m.Payout && m.hasUnrecordedEffect(s, step) {
+		if step, ok := rec.interruptedStep(); ok && m.Payout && m.hasUnrecordedEffect(s, step) {
 			m.exploreOperatorActions(s, operatorHappened)
 		}
 	}

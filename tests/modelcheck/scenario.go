@@ -68,7 +68,7 @@ type model struct {
 	Scenario
 
 	cache *decisionCache
-	emit  func(d move, next worldState)
+	emit  func(mv move, next worldState)
 }
 
 func newModel(w Scenario, step ApplyFunc) *model {
@@ -138,14 +138,14 @@ func (m *model) applyDecision(s *worldState, v eventKind, i int, c clockSkew) ru
 	if v == renew && !m.Payout {
 		by.workerStepReport = workerStepReport{} // Only payouts save step outcomes on renewal, to limit the search.
 	}
-	a := m.cache.decideWithStepProgress(by.workerStepReport, s.record, v, by.isOwner, c)
-	if a.write {
+	rd := m.cache.decideWithStepProgress(by.workerStepReport, s.record, v, by.isOwner, c)
+	if rd.write {
 		if v == complete && m.Provider == Transaction { // The effect commits with this write, as step 0 (reserve).
 			s.bank[reserve].executeUnlessVoid(Transaction, 0)
 		}
-		m.setRecord(s, a.next, a.owner, i)
+		m.setRecord(s, rd.next, rd.owner, i)
 	}
-	return a
+	return rd
 }
 
 func (m *model) setRecord(s *worldState, record uint16, owner ownerAfterWrite, i int) {
@@ -199,13 +199,13 @@ func Search(w Scenario, step ApplyFunc, until Invariant) SearchResult {
 	start := m.initialState()
 	seen.add(start.hash())
 	level, next := []worldState{start}, []worldState(nil)
-	m.emit = func(d move, s worldState) {
+	m.emit = func(mv move, s worldState) {
 		s.sortWorkers()
 		if !seen.shouldExplore(&s) {
-			r.recordViolation(d.broken)
+			r.recordViolation(mv.broken)
 			return
 		}
-		r.recordViolation(d.broken | m.violations(&s))
+		r.recordViolation(mv.broken | m.violations(&s))
 		next = append(next, s)
 		r.States++
 	}
@@ -221,20 +221,20 @@ func Search(w Scenario, step ApplyFunc, until Invariant) SearchResult {
 	return r
 }
 
-func (r SearchResult) recordViolation(p Invariant) {
-	for one := Invariant(1); p != 0 && one < invariantCount; one <<= 1 {
-		if _, known := r.Broken[one]; p&one != 0 && !known {
+func (r SearchResult) recordViolation(inv Invariant) {
+	for one := Invariant(1); inv != 0 && one < invariantCount; one <<= 1 {
+		if _, known := r.Broken[one]; inv&one != 0 && !known {
 			r.Broken[one] = r.Depth + 1
 		}
 	}
 }
 
 // AllViolations returns the union of the broken invariants.
-func (r SearchResult) AllViolations() (p Invariant) {
+func (r SearchResult) AllViolations() (inv Invariant) {
 	for one := range r.Broken {
-		p |= one
+		inv |= one
 	}
-	return p
+	return inv
 }
 
 // shouldExplore marks next as visited and reports whether its successors need exploring. Its workers must be sorted.

@@ -138,13 +138,13 @@ func (s *worldState) deleteRecord() {
 	s.setOwner(noWorker)
 }
 
-// advanceTime ages the record by p and the workers by the given number of ticks.
-func (m *model) advanceTime(s *worldState, p timeJump, ticks uint8) {
-	s.record = m.cache.recordAfterTimeJump(s.record, p)
+// advanceTime ages the record by jump and the workers by the given number of ticks.
+func (m *model) advanceTime(s *worldState, jump timeJump, ticks uint8) {
+	s.record = m.cache.recordAfterTimeJump(s.record, jump)
 	for i := range s.workers {
 		w := &s.workers[i]
 		if w.pendingClaimRecord != 0 {
-			w.pendingClaimRecord = m.cache.recordAfterTimeJump(w.pendingClaimRecord, p)
+			w.pendingClaimRecord = m.cache.recordAfterTimeJump(w.pendingClaimRecord, jump)
 		}
 		// Track the age of the worker's writes only while it may still call the provider. Stop counting once the lease
 		// has expired (one tick later under ShortPause), because higher values would behave the same.

@@ -96,16 +96,16 @@ func (m *model) exploreLeaseRenewal(s *worldState, i int) {
 	}
 	for _, c := range m.possibleSkews(s) {
 		n := *s
-		if a := m.applyDecision(&n, renew, i, c); a.write {
+		if rd := m.applyDecision(&n, renew, i, c); rd.write {
 			n.workers[i].confirmedWriteAge = 0
-			m.emit(storeCallMove(i, renew, a, c), n)
+			m.emit(storeCallMove(i, renew, rd, c), n)
 		}
 	}
 }
 
 // storeCallMove returns the move for a store call by worker i.
-func storeCallMove(i int, v eventKind, a ruleDecision, c clockSkew) move {
-	return move{actor: int8(i), verb: v, result: a.outcome, clock: c, broken: a.broken} //nolint:gosec // i < 3
+func storeCallMove(i int, v eventKind, rd ruleDecision, c clockSkew) move {
+	return move{actor: int8(i), verb: v, result: rd.outcome, clock: c, broken: rd.broken} //nolint:gosec // i < 3
 }
 
 // movesBeforeStep explores the moves of a handler that is about to start a step.
@@ -163,9 +163,9 @@ func (m *model) startHandler(s *worldState, i int) {
 		w.stage = running
 		w.step = step
 		// For a consumer.Call, the claim may already have marked the step as started, which saves a write.
-		if x := m.recordOf(s); x.find(step).state == store.StepStarted {
+		if rec := m.recordOf(s); rec.find(step).state == store.StepStarted {
 			w.stepStarted = true
-			w.key = x.downstreamKey(step)
+			w.key = rec.downstreamKey(step)
 		}
 	}
 	w.pendingEvent = nothing
@@ -200,24 +200,24 @@ func (m *model) callStore(s *worldState, i int) {
 			n.faultsUsed.clocks++
 		}
 		before := n
-		a := m.applyDecision(&n, w.pendingEvent, i, c)
-		m.handleStoreResponse(&n, i, a, c)
-		if !a.write || s.faultsUsed.calls == m.LostCalls {
+		rd := m.applyDecision(&n, w.pendingEvent, i, c)
+		m.handleStoreResponse(&n, i, rd, c)
+		if !rd.write || s.faultsUsed.calls == m.LostCalls {
 			continue
 		}
 		lost := before
 		lost.faultsUsed.calls++
 		m.applyDecision(&lost, w.pendingEvent, i, c)
 		lost.workers[i].hasUnconfirmedWrite = true
-		d := storeCallMove(i, w.pendingEvent, a, c)
-		d.description = "gets no response, although its write succeeded"
-		m.emit(d, lost)
+		mv := storeCallMove(i, w.pendingEvent, rd, c)
+		mv.description = "gets no response, although its write succeeded"
+		m.emit(mv, lost)
 		// A successful claim may also be delayed before it is stored. The model tracks one such claim for each worker.
-		if w.pendingEvent == claim && a.outcome == outcome.Claimed && w.pendingClaimRecord == 0 {
+		if w.pendingEvent == claim && rd.outcome == outcome.Claimed && w.pendingClaimRecord == 0 {
 			late := before
 			late.faultsUsed.calls++
 			l := &late.workers[i]
-			l.pendingClaimRecord = a.next
+			l.pendingClaimRecord = rd.next
 			l.claimExpectsRecord = m.hasLiveRecord(&late)
 			const does = "gets no response to its claim, which is still in flight"
 			m.emit(move{actor: int8(i), description: does, clock: c}, late) //nolint:gosec // i < 3
@@ -270,41 +270,41 @@ func (m *model) abandonClaim(s *worldState, i int) {
 		v = withdraw
 	}
 	n := *s
-	a := m.applyDecision(&n, v, i, noSkew)
+	rd := m.applyDecision(&n, v, i, noSkew)
 	n.workers[i].endDelivery()
-	m.emit(storeCallMove(i, v, a, noSkew), n)
+	m.emit(storeCallMove(i, v, rd, noSkew), n)
 	n = *s
 	n.workers[i].endDelivery()
 	m.emit(move{actor: int8(i), description: "abandons its claim but fails to withdraw it"}, n) //nolint:gosec // i < 3
 }
 
 // handleStoreResponse applies the store's response to a worker.
-func (m *model) handleStoreResponse(s *worldState, i int, a ruleDecision, c clockSkew) {
+func (m *model) handleStoreResponse(s *worldState, i int, rd ruleDecision, c clockSkew) {
 	w := &s.workers[i]
-	d := storeCallMove(i, w.pendingEvent, a, c)
+	mv := storeCallMove(i, w.pendingEvent, rd, c)
 	switch {
 	case w.pendingEvent == startStep:
-		m.handleStepStarted(s, i, a)
-		if a.outcome == outcome.NotAllowed {
-			d.broken |= NoneStranded // A correct handler was not allowed to start its step, so it is stuck.
+		m.handleStepStarted(s, i, rd)
+		if rd.outcome == outcome.NotAllowed {
+			mv.broken |= NoneStranded // A correct handler was not allowed to start its step, so it is stuck.
 		}
-	case w.pendingEvent == claim && a.outcome == outcome.Claimed:
+	case w.pendingEvent == claim && rd.outcome == outcome.Claimed:
 		m.startHandler(s, i)
-	case w.pendingEvent == claim && a.outcome == outcome.Unknown && w.isOwner:
+	case w.pendingEvent == claim && rd.outcome == outcome.Unknown && w.isOwner:
 		// The claim succeeded, but before the worker found out, the attempt was mistaken for a crash and marked
 		// unknown. The worker reports that its handler never ran.
 		w.setNextStoreCall(neverStarted)
 	default:
 		w.endDelivery()
 	}
-	m.emit(d, *s)
+	m.emit(mv, *s)
 }
 
 // handleStepStarted applies the store's response to a StartStep.
-func (m *model) handleStepStarted(s *worldState, i int, a ruleDecision) {
+func (m *model) handleStepStarted(s *worldState, i int, rd ruleDecision) {
 	w := &s.workers[i]
-	applied := a.outcome == outcome.Applied
-	if applied && a.write {
+	applied := rd.outcome == outcome.Applied
+	if applied && rd.write {
 		w.confirmedWriteAge = min(w.confirmedWriteAge, w.callAge)
 		w.previousStepUnsaved = false
 	}

@@ -33,10 +33,10 @@ const (
 	CompletedIsPaidAfterLostRetry Invariant = "completed means paid, even if a lost retry was declined late"
 )
 
-// checkInvariant records a violation of p by the current event if holds is false.
-func (s *state) checkInvariant(p Invariant, holds bool) {
-	if !holds && !slices.Contains(s.broken, p) {
-		s.broken = append(s.broken, p)
+// checkInvariant records a violation of inv by the current event if holds is false.
+func (s *state) checkInvariant(inv Invariant, holds bool) {
+	if !holds && !slices.Contains(s.broken, inv) {
+		s.broken = append(s.broken, inv)
 	}
 }
 

@@ -169,15 +169,15 @@ func TestSearchReachesEveryPossibleEvent(t *testing.T) {
 	}
 }
 
-// requireBroken returns the shortest history that violates p, and fails the test if there is none.
+// requireBroken returns the shortest history that violates inv, and fails the test if there is none.
 func requireBroken(
-	t *testing.T, w runbooks.Scenario, tools runbooks.TriageClientWrapper, p runbooks.Invariant,
+	t *testing.T, w runbooks.Scenario, tools runbooks.TriageClientWrapper, inv runbooks.Invariant,
 ) runbooks.Counterexample {
 	t.Helper()
-	all := search(t, w, tools, p).Counterexamples
-	i := slices.IndexFunc(all, func(c runbooks.Counterexample) bool { return slices.Contains(c.Broken, p) })
+	all := search(t, w, tools, inv).Counterexamples
+	i := slices.IndexFunc(all, func(c runbooks.Counterexample) bool { return slices.Contains(c.Broken, inv) })
 	if i < 0 {
-		t.Fatalf("got no counterexample, want a violation of: %s", p)
+		t.Fatalf("got no counterexample, want a violation of: %s", inv)
 	}
 	t.Logf("\n%s", all[i])
 	return all[i]

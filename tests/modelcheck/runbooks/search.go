@@ -70,7 +70,7 @@ func Search(w Scenario, tools TriageClientWrapper, stopAt ...Invariant) SearchRe
 				queue = append(queue, searchNode{m.state, path})
 				result.States = len(seen)
 			}
-			if slices.ContainsFunc(m.broken, func(p Invariant) bool { return slices.Contains(stopAt, p) }) {
+			if slices.ContainsFunc(m.broken, func(inv Invariant) bool { return slices.Contains(stopAt, inv) }) {
 				return result
 			}
 		}

@@ -115,9 +115,9 @@ func (s singleRecordStore) Load(context.Context, store.Key) (store.Record, error
 }
 
 func (s singleRecordStore) CompareAndSwap(
-	_ context.Context, _ store.Key, e store.Precondition, next store.Record,
+	_ context.Context, _ store.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
-	if !e.MetBy(*s.record) {
+	if !expect.MetBy(*s.record) {
 		return s.record.Clone(), store.ErrConflict
 	}
 	s.record = new(next.Clone())
