@@ -69,7 +69,7 @@ func (d *incidentDrill) simulateMistakenRetry(ctx context.Context) error {
 		return err
 	}
 	// Send a duplicate of the message rather than wait for the original to be redelivered.
-	if err := sendRefund(ctx, d.client, d.refunds, overlooked); err != nil {
+	if err := sendRefund(ctx, d.client, d.refundsURL, overlooked); err != nil {
 		return err
 	}
 	for rec.State != store.StateCompleted {

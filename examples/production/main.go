@@ -27,11 +27,11 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// Shutdown takes up to drain + flush, plus 13 seconds if calls hang. If you raise either constant, also raise
-// terminationGracePeriodSeconds in worker.yaml.
+// Shutdown takes up to drainTimeout + flushTimeout, plus 13 seconds if calls hang. If you raise either constant,
+// also raise terminationGracePeriodSeconds in worker.yaml.
 const (
-	drain = 15 * time.Second // how long running handlers have to finish after SIGTERM
-	flush = time.Second      // how long to wait for the remaining spans to be exported
+	drainTimeout = 15 * time.Second // how long running handlers have to finish after SIGTERM
+	flushTimeout = time.Second      // how long to wait for the remaining spans to be exported
 )
 
 // Email is the body of a message.
@@ -65,7 +65,7 @@ func run(listener net.Listener, send func(context.Context, Email) error) error {
 	}
 	traces := trace.NewTracerProvider(trace.WithBatcher(spans))
 	defer func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flush)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
 		defer cancel()
 		_ = traces.Shutdown(ctx) // Losing spans should not make the worker exit with an error.
 	}()
@@ -85,7 +85,7 @@ func run(listener net.Listener, send func(context.Context, Email) error) error {
 		Store:        dynamo.Table("claimonce"),
 		Handler:      consumer.Job(send),
 		Recovery:     dedupe.AtLeastOnce(),
-		DrainTimeout: drain,
+		DrainTimeout: drainTimeout,
 	})
 	if err != nil {
 		return err

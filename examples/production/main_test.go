@@ -90,8 +90,8 @@ func TestGracePeriodCoversWorstCaseShutdown(t *testing.T) {
 	var seconds int
 	_, err = fmt.Sscan(rest, &seconds)
 	must(t, err)
-	longestRun := max(28*time.Second, drain+13*time.Second) // the shutdown limit documented on Consumer.Run
-	if got, want := time.Duration(seconds)*time.Second, longestRun+flush; got < want {
+	longestRun := max(28*time.Second, drainTimeout+13*time.Second) // the shutdown limit documented on Consumer.Run
+	if got, want := time.Duration(seconds)*time.Second, longestRun+flushTimeout; got < want {
 		t.Errorf("got a grace period of %v, want at least %v", got, want)
 	}
 }

@@ -51,13 +51,13 @@ func (l *loop) refund(ctx context.Context, m types.Message) (dedupe.Reply[string
 // dedupe.Step records the call to the provider, so a later attempt gets the stored refund ID instead of paying again.
 // It also monitors the HTTP requests made with stepCtx in order to block hidden retries. All other calls use ctx.
 func (l *loop) payOnce(ctx context.Context, op *dedupe.Operation, r refund) (string, error) {
-	old, err := l.refunds.refundID(ctx, op.Key().ID)
+	existingID, err := l.refunds.refundID(ctx, op.Key().ID)
 	if err != nil {
 		return "", dedupe.NotCommitted(err)
 	}
 	id, err := dedupe.Step(ctx, op, "refund", func(stepCtx context.Context, key string) (string, error) {
-		if old != "" { // The refund was already paid, but its record has expired.
-			return old, nil
+		if existingID != "" { // The refund was already paid, but its record has expired.
+			return existingID, nil
 		}
 		// Use ctx here. Step counts the requests made with stepCtx, so only the call to the provider may use it.
 		if err := l.refunds.saveDownstreamKey(ctx, op.Key().ID, key); err != nil {

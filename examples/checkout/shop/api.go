@@ -59,16 +59,16 @@ func (s Shop) API(ctx context.Context, cfg dedupe.Config) (http.Handler, error) 
 
 func (s Shop) routes(records store.Store, cfg dedupe.Config) (http.Handler, *dedupe.Client, error) {
 	cfg.Transactional = true // The handler has no side effects until its completion is stored.
-	e, err := idemhttp.New(records, idemhttp.Config{Tenant: s.Customer, Dedupe: cfg})
+	m, err := idemhttp.New(records, idemhttp.Config{Tenant: s.Customer, Dedupe: cfg})
 	if err != nil {
 		return nil, nil, err
 	}
-	a := api{s, e.Dedupe()}
+	a := api{s, m.Dedupe()}
 	mux := http.NewServeMux()
-	mux.Handle("POST /payments", idemhttp.JSON(e, operationAccept, dedupe.AtLeastOnce(), http.StatusAccepted,
+	mux.Handle("POST /payments", idemhttp.JSON(m, operationAccept, dedupe.AtLeastOnce(), http.StatusAccepted,
 		a.handleCreatePayment))
 	mux.HandleFunc("GET /payments/{key}", a.handlePaymentStatus)
-	return mux, e.Dedupe(), nil
+	return mux, m.Dedupe(), nil
 }
 
 // handleCreatePayment enqueues a charge under the customer's idempotency key. The response and the message are stored

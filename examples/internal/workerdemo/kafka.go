@@ -28,7 +28,7 @@ const (
 // openKafkaTopic opens the topic on the given brokers. If brokers is empty, it starts an in-process broker.
 func openKafkaTopic(ctx context.Context, brokers string) (queue.Source, requestSender, string, error) {
 	addresses := strings.Split(brokers, ",")
-	where := "the Kafka topic " + defaultTopic + " at " + brokers
+	description := "the Kafka topic " + defaultTopic + " at " + brokers
 	// Add kgo.DialTLS() or kgo.SASL(…) here if your brokers need them.
 	options := []kgo.Opt{
 		// A short session timeout frees a killed worker's partitions sooner. Kafka's default is 45 s.
@@ -41,7 +41,7 @@ func openKafkaTopic(ctx context.Context, brokers string) (queue.Source, requestS
 			return nil, nil, "", err
 		}
 		addresses = broker.ListenAddrs()
-		where = "a Kafka topic in this process"
+		description = "a Kafka topic in this process"
 		options = append(options, kgo.Dialer(network.DialContext))
 	}
 	producer, err := kgo.NewClient(append(options, kgo.SeedBrokers(addresses...))...)
@@ -54,7 +54,7 @@ func openKafkaTopic(ctx context.Context, brokers string) (queue.Source, requestS
 	src := kafka.Topic(defaultTopic, kafka.Config{
 		Brokers: addresses, Group: group, DeadLetter: deadLetterTopic, Options: options,
 	})
-	return src, sendKafka(producer), where, nil
+	return src, sendKafka(producer), description, nil
 }
 
 // sendKafka returns a sender that maps attributes to Kafka headers. It uses the charge ID as the record key, so that
@@ -83,16 +83,16 @@ func sendKafka(producer *kgo.Client) requestSender {
 // makeTopics creates missing topics with the brokers' default replication and retention.
 func makeTopics(ctx context.Context, client *kgo.Client, names ...string) error {
 	admin := kadm.NewClient(client)
-	there, err := admin.ListTopics(ctx, names...)
+	existing, err := admin.ListTopics(ctx, names...)
 	if err != nil {
 		return err
 	}
-	missing := slices.DeleteFunc(names, there.Has)
+	missing := slices.DeleteFunc(names, existing.Has)
 	if len(missing) == 0 {
 		return nil
 	}
-	made, err := admin.CreateTopics(ctx, partitions, -1, nil, missing...)
-	for _, topic := range made {
+	created, err := admin.CreateTopics(ctx, partitions, -1, nil, missing...)
+	for _, topic := range created {
 		if !errors.Is(topic.Err, kerr.TopicAlreadyExists) { // Another worker may have created it first.
 			err = errors.Join(err, topic.Err)
 		}

@@ -19,7 +19,7 @@ import (
 
 // progressTracker counts the consumer's events and detects the end of the run.
 type progressTracker struct {
-	show    *display
+	out     *display
 	runName string // suffix of this run's keys; the queue may also hold messages from other runs
 
 	mu        sync.Mutex
@@ -40,9 +40,9 @@ type progressCounts struct {
 	deliveries, runs, replayed, keyReuses, deadLettered int
 }
 
-func newProgressTracker(runName string, total int, show *display) *progressTracker {
+func newProgressTracker(runName string, total int, out *display) *progressTracker {
 	return &progressTracker{
-		show: show, runName: runName, unsent: total, sending: true, done: make(chan struct{}),
+		out: out, runName: runName, unsent: total, sending: true, done: make(chan struct{}),
 		keys: map[dedupe.Key]bool{}, unknown: map[dedupe.Key]bool{}, completed: map[dedupe.Key]bool{},
 		waiting: map[string]bool{}, finished: map[string]consumer.Event{},
 	}
@@ -78,19 +78,19 @@ func (t *progressTracker) onDelivery(e consumer.Event) {
 }
 
 // onTransition tracks which operations have completed and which have an unknown outcome.
-func (t *progressTracker) onTransition(o dedupe.Transition) {
-	if o.Err != nil {
+func (t *progressTracker) onTransition(tr dedupe.Transition) {
+	if tr.Err != nil {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if o.To == dedupe.StateCompleted && o.From != o.To {
-		t.completed[o.Key] = true
+	if tr.To == dedupe.StateCompleted && tr.From != tr.To {
+		t.completed[tr.Key] = true
 	}
-	if o.To == dedupe.StateUnknown {
-		t.unknown[o.Key] = true
+	if tr.To == dedupe.StateUnknown {
+		t.unknown[tr.Key] = true
 	} else {
-		delete(t.unknown, o.Key)
+		delete(t.unknown, tr.Key)
 	}
 	t.updateProgressLocked()
 }
@@ -117,7 +117,7 @@ func (t *progressTracker) markAllSent() {
 // updateProgressLocked refreshes the progress line and closes done once every message has finished. The caller must
 // hold mu.
 func (t *progressTracker) updateProgressLocked() {
-	t.show.setProgress(len(t.sent)-len(t.waiting), len(t.unknown))
+	t.out.setProgress(len(t.sent)-len(t.waiting), len(t.unknown))
 	if !t.isDone && !t.sending && len(t.waiting) == 0 {
 		t.isDone = true
 		close(t.done)
@@ -175,12 +175,12 @@ type runSummary struct {
 
 // summarize reads every record from the store, so that the result does not depend on the worker's own counts.
 func summarize(
-	ctx context.Context, client *dedupe.Client, watch *progressTracker, provider *bank.Bank,
+	ctx context.Context, client *dedupe.Client, tracker *progressTracker, provider *bank.Bank,
 ) (runSummary, error) {
-	c, keys, waiting := watch.snapshot()
+	c, keys, waiting := tracker.snapshot()
 	s := runSummary{
 		Deliveries: c.deliveries, HandlerRuns: c.runs, Skipped: c.replayed, Mismatched: c.keyReuses,
-		DeadLettered: c.deadLettered, InFlight: waiting, messages: watch.totals(),
+		DeadLettered: c.deadLettered, InFlight: waiting, messages: tracker.totals(),
 	}
 	ids := map[string]bool{}
 	for _, key := range keys {

@@ -125,7 +125,7 @@ func readInput(path, runName string) ([]inputMessage, error) {
 		}
 	}
 	var reqs []inputMessage
-	made := time.Now().UTC().Format(time.RFC3339)
+	createdAt := time.Now().UTC().Format(time.RFC3339)
 	lines := bufio.NewScanner(bytes.NewReader(data))
 	lines.Buffer(nil, 1<<20)
 	for n := 1; lines.Scan(); n++ {
@@ -146,7 +146,7 @@ func readInput(path, runName string) ([]inputMessage, error) {
 			r.Attributes = map[string]string{}
 		}
 		if _, ok := r.Attributes[queue.DefaultCreatedAtAttribute]; !ok {
-			r.Attributes[queue.DefaultCreatedAtAttribute] = made // set once, before the first send attempt
+			r.Attributes[queue.DefaultCreatedAtAttribute] = createdAt // set once, before the first send attempt
 		}
 		reqs = append(reqs, r)
 	}

@@ -16,14 +16,14 @@ import (
 // A refundTimeline prints what happens to one refund. Each line reports an actual event from the worker or the bank, so
 // a run against existing records shows only skipped messages.
 type refundTimeline struct {
-	show       *display
+	out        *display
 	key        dedupe.Key
 	started    time.Time
 	reportWait sync.Once // reports a waiting duplicate only once, even if it is redelivered many times
 }
 
 // startTimeline follows the first refund whose response will be lost, or the first request if there is none.
-func startTimeline(show *display, operation string, reqs []inputMessage) *refundTimeline {
+func startTimeline(out *display, operation string, reqs []inputMessage) *refundTimeline {
 	keyOf := func(m inputMessage) dedupe.Key {
 		id := m.Attributes[queue.DefaultKeyAttribute]
 		return dedupe.Key{Tenant: m.Attributes["Tenant"], Operation: operation, ID: id}
@@ -38,12 +38,12 @@ func startTimeline(show *display, operation string, reqs []inputMessage) *refund
 			copies++
 		}
 	}
-	show.printf("\nFollowing one refund (key %.8s..., copies sent: %d):\n", key.ID, copies)
-	return &refundTimeline{show: show, key: key, started: time.Now()}
+	out.printf("\nFollowing one refund (key %.8s..., copies sent: %d):\n", key.ID, copies)
+	return &refundTimeline{out: out, key: key, started: time.Now()}
 }
 
 func (r *refundTimeline) print(actor, action string) {
-	r.show.printf("%7.1fs  %-10s  %s\n", time.Since(r.started).Seconds(), actor, action)
+	r.out.printf("%7.1fs  %-10s  %s\n", time.Since(r.started).Seconds(), actor, action)
 }
 
 func (r *refundTimeline) onLostResponse(reference, id string) {

@@ -39,34 +39,34 @@ func openBackends(ctx context.Context, o options) (backends, error) {
 		return backends{}, err
 	}
 	local := &embeddedAWS{}
-	p := backends{}
+	b := backends{}
 	var sourceName, storeName string
 	var err error
 	switch o.source {
 	case "memory":
-		p.source, p.send = openMemoryQueue()
+		b.source, b.send = openMemoryQueue()
 		sourceName = "messages in memory"
 	case "sqs":
-		p.source, p.send, sourceName, err = openSQSQueue(ctx, o, local)
+		b.source, b.send, sourceName, err = openSQSQueue(ctx, o, local)
 	case "kafka":
-		p.source, p.send, sourceName, err = openKafkaTopic(ctx, o.brokers)
+		b.source, b.send, sourceName, err = openKafkaTopic(ctx, o.brokers)
 	default:
 		err = fmt.Errorf("unknown -source %q; use sqs, kafka or memory", o.source)
 	}
 	if err != nil {
-		return p, err
+		return b, err
 	}
 	switch o.store {
 	case "memory":
-		p.store = memstore.New()
+		b.store = memstore.New()
 		storeName = "records in memory"
 	case "dynamo":
-		p.store, storeName, err = openDynamoTable(ctx, o, local)
+		b.store, storeName, err = openDynamoTable(ctx, o, local)
 	default:
 		err = fmt.Errorf("unknown -store %q; use dynamo or memory", o.store)
 	}
-	p.description = sourceName + ", " + storeName
-	return p, err
+	b.description = sourceName + ", " + storeName
+	return b, err
 }
 
 // embeddedAWS is an in-process SQS and DynamoDB emulator that is created on first use.
@@ -101,11 +101,11 @@ func openSQSQueue(ctx context.Context, o options, local *embeddedAWS) (queue.Sou
 		src, err := sqs.New(client, url, cfg)
 		return src, sendSQS(client, url, o), "an " + kind + " in this process", err
 	}
-	env, err := config.LoadDefaultConfig(ctx)
+	awsCfg, err := config.LoadDefaultConfig(ctx)
 	if err != nil {
 		return nil, nil, "", err
 	}
-	client := awssqs.NewFromConfig(env)
+	client := awssqs.NewFromConfig(awsCfg)
 	src, err := sqs.New(client, o.queueURL, cfg)
 	return src, sendSQS(client, o.queueURL, o), "the " + kind + " " + o.queueURL, err
 }

@@ -16,7 +16,7 @@ type bankClient struct {
 }
 
 func (b bankClient) Charge(ctx context.Context, key, orderKey string, c shop.Charge) (string, error) {
-	paid, err := b.client.Pay(ctx, fakebank.Payment{
+	receipt, err := b.client.Pay(ctx, fakebank.Payment{
 		Key: key, Operation: orderKey, Reference: c.Card + " " + orderKey, Amount: c.Amount, Currency: c.Currency,
 	})
 	switch {
@@ -27,13 +27,13 @@ func (b bankClient) Charge(ctx context.Context, key, orderKey string, c shop.Cha
 	case err != nil:
 		b.postEvent(ctx, orderKey, "bad", "No response from the bank", "The call timed out or the connection was lost.")
 	}
-	return paid.ID, err
+	return receipt.ID, err
 }
 
 func (b bankClient) Find(ctx context.Context, key string) (id string, found bool, _ error) {
-	paid, err := b.client.Find(ctx, key)
-	if err != nil || len(paid) == 0 {
+	receipts, err := b.client.Find(ctx, key)
+	if err != nil || len(receipts) == 0 {
 		return "", false, err
 	}
-	return paid[0].ID, true, nil
+	return receipts[0].ID, true, nil
 }

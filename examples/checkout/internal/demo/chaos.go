@@ -31,14 +31,14 @@ const (
 // runChaosTest makes n payments, killing one process during each. It then waits for the shop to recover and prints the
 // report.
 func (s *shopHarness) runChaosTest(ctx context.Context, n int, stdout, stderr io.Writer) error {
-	began := time.Now()
-	shopping, leave := context.WithCancel(ctx)
-	defer leave()
+	start := time.Now()
+	customerCtx, stopCustomers := context.WithCancel(ctx)
+	defer stopCustomers()
 	c := &simulatedCustomers{url: s.front.URL, receipts: map[string][]string{}}
 	c.http.Transport = &retryhttp.Transport{Base: &http.Transport{MaxIdleConnsPerHost: 100}}
 	s.addFaults()
 	for i := 1; i <= n; i++ {
-		if err := s.payAndKill(shopping, c, i); err != nil {
+		if err := s.payAndKill(customerCtx, c, i); err != nil {
 			return err
 		}
 		if i%100 == 0 || i == n {
@@ -47,7 +47,7 @@ func (s *shopHarness) runChaosTest(ctx context.Context, n int, stdout, stderr io
 		}
 	}
 	recoveryErr := s.awaitRecovery(ctx, c)
-	leave()
+	stopCustomers()
 	c.visits.Wait()
 
 	charges, chargesErr := s.receiptsByKey(ctx)
@@ -59,7 +59,7 @@ func (s *shopHarness) runChaosTest(ctx context.Context, n int, stdout, stderr io
 	r := compareReceipts(c.receipts, charges)
 	r.Replayed = s.network.replayed.Load()
 	r.Unknown = unresolved
-	r.Seconds = time.Since(began).Round(time.Second).Seconds()
+	r.Seconds = time.Since(start).Round(time.Second).Seconds()
 	return errors.Join(json.NewEncoder(stdout).Encode(r), r.err(), recoveryErr, c.err)
 }
 
@@ -111,8 +111,8 @@ func (s *shopHarness) awaitRecovery(ctx context.Context, c *simulatedCustomers) 
 		if err != nil || waiting == 0 && queued+dead == 0 {
 			return err
 		}
-		hopeless := dead > 0 || compareReceipts(nil, charges).DoubleCharges > 0
-		if hopeless || time.Now().After(deadline) || !backoff.Sleep(ctx, time.Second) {
+		failed := dead > 0 || compareReceipts(nil, charges).DoubleCharges > 0
+		if failed || time.Now().After(deadline) || !backoff.Sleep(ctx, time.Second) {
 			return fmt.Errorf("gave up: %d customers waiting, %d messages queued, %d in the DLQ", waiting, queued, dead)
 		}
 	}

@@ -30,7 +30,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 	flags := flag.NewFlagSet("checkout", flag.ContinueOnError)
 	flags.SetOutput(stderr)
-	play := flags.Bool("json", false, "run payments with random faults and crashes, then print one line of JSON")
+	chaosMode := flags.Bool("json", false, "run payments with random faults and crashes, then print one line of JSON")
 	payments := flags.Int("payments", 1000, "number of payments to run with -json; one process is killed per payment")
 	guess := flags.Bool("guess", false, "disable the protection: charge again without checking with the provider")
 	if err := flags.Parse(args); err != nil {
@@ -40,18 +40,18 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		return errors.New("positional arguments are not allowed, and -payments must be at least 1; see -help")
 	}
 
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	sys := newShopHarness(fail)
-	defer sys.close()
-	if err := sys.open(ctx, *guess, !*play); err != nil {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	harness := newShopHarness(cancel)
+	defer harness.close()
+	if err := harness.open(ctx, *guess, !*chaosMode); err != nil {
 		return err
 	}
-	if *play {
-		err := sys.runChaosTest(ctx, *payments, stdout, stderr)
+	if *chaosMode {
+		err := harness.runChaosTest(ctx, *payments, stdout, stderr)
 		return cmp.Or(context.Cause(ctx), err)
 	}
-	fmt.Fprintf(stdout, "Open %s and try to pay twice. Press Ctrl-C to stop the demo.\n", sys.front.URL)
+	fmt.Fprintf(stdout, "Open %s and try to pay twice. Press Ctrl-C to stop the demo.\n", harness.front.URL)
 	<-ctx.Done()
 	if err := context.Cause(ctx); errors.Is(err, errCrashed) {
 		return err

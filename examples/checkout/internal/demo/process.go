@@ -56,15 +56,15 @@ func (p *restartableProcess) start(ctx context.Context) error {
 		kill()
 		return err
 	}
-	var ended sync.WaitGroup
-	ended.Go(func() {
+	var wg sync.WaitGroup
+	wg.Go(func() {
 		if err := cmd.Wait(); ctx.Err() == nil {
 			p.onCrash(fmt.Errorf("the %s %w: %v", p.settings.Part, errCrashed, err))
 		}
 	})
 	p.stop = func() {
 		kill()
-		ended.Wait()
+		wg.Wait()
 	}
 	var address string
 	if _, err := fmt.Fscanln(out, &address); err != nil {

@@ -46,9 +46,9 @@ type shopHarness struct {
 	lookups  atomic.Int64 // number of lookups that reconcilers sent to the provider
 }
 
-func newShopHarness(crashed func(error)) *shopHarness {
+func newShopHarness(onCrash func(error)) *shopHarness {
 	s := &shopHarness{aws: awstest.New(), parts: map[string]*restartableProcess{
-		partAPI: {onCrash: crashed}, partWorker: {onCrash: crashed}, partProvider: {onCrash: crashed},
+		partAPI: {onCrash: onCrash}, partWorker: {onCrash: onCrash}, partProvider: {onCrash: onCrash},
 	}}
 	s.network = lossyProxy{api: s.parts[partAPI], responses: map[string][]string{}}
 	s.timeline.events = map[string][]timelineEvent{}
@@ -106,13 +106,13 @@ const queueName = "work"
 // startFakeAWS starts an in-memory queue and table, and sets environment variables so that the AWS SDK uses them in
 // this process and its children.
 func (s *shopHarness) startFakeAWS(ctx context.Context) (queueURL string, err error) {
-	socket, err := s.aws.Listen("127.0.0.1:0") //nolint:contextcheck // The server runs until the process exits.
+	listener, err := s.aws.Listen("127.0.0.1:0") //nolint:contextcheck // The server runs until the process exits.
 	if err != nil {
 		return "", err
 	}
 	for name, value := range map[string]string{
-		"AWS_ENDPOINT_URL": socket.URL(), "AWS_ENDPOINT_URL_SQS": socket.URL(),
-		"AWS_ENDPOINT_URL_DYNAMODB": socket.URL(), "AWS_REGION": "us-east-1",
+		"AWS_ENDPOINT_URL": listener.URL(), "AWS_ENDPOINT_URL_SQS": listener.URL(),
+		"AWS_ENDPOINT_URL_DYNAMODB": listener.URL(), "AWS_REGION": "us-east-1",
 		"AWS_IGNORE_CONFIGURED_ENDPOINT_URLS": "false", "AWS_PROFILE": "",
 		"AWS_USE_FIPS_ENDPOINT": "false", "AWS_USE_DUALSTACK_ENDPOINT": "false",
 		"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test", "AWS_SESSION_TOKEN": "",
@@ -121,12 +121,12 @@ func (s *shopHarness) startFakeAWS(ctx context.Context) (queueURL string, err er
 			return "", err
 		}
 	}
-	env, err := config.LoadDefaultConfig(ctx)
+	awsCfg, err := config.LoadDefaultConfig(ctx)
 	if err != nil {
 		return "", err
 	}
-	queueURL, _, queueErr := testsetup.MakeQueues(ctx, sqs.NewFromConfig(env), queueName, "replies")
-	_, tableErr := dynamo.Setup(ctx, dynamodb.NewFromConfig(env), table)
+	queueURL, _, queueErr := testsetup.MakeQueues(ctx, sqs.NewFromConfig(awsCfg), queueName, "replies")
+	_, tableErr := dynamo.Setup(ctx, dynamodb.NewFromConfig(awsCfg), table)
 	return queueURL, errors.Join(queueErr, tableErr)
 }
 

@@ -29,14 +29,14 @@ type timelineEvent struct {
 }
 
 func (t *orderTimeline) handlePostEvent(w http.ResponseWriter, r *http.Request) {
-	var s timelineEvent
-	if err := json.NewDecoder(r.Body).Decode(&s); err != nil {
+	var event timelineEvent
+	if err := json.NewDecoder(r.Body).Decode(&event); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.events[r.PathValue("key")] = append(t.events[r.PathValue("key")], s)
+	t.events[r.PathValue("key")] = append(t.events[r.PathValue("key")], event)
 }
 
 func (t *orderTimeline) eventsFor(key string) []timelineEvent {
@@ -67,32 +67,32 @@ func (c timelineClient) postEvent(ctx context.Context, key, tone, title, text st
 }
 
 // postTransition posts a description of a record's state change to the timeline.
-func (c timelineClient) postTransition(ctx context.Context, o dedupe.Transition) {
-	tell := func(tone, title, text string) { c.postEvent(ctx, o.Key.ID, tone, title, text) }
-	switch resolved := o.Event == "resolve"; {
-	case o.Outcome == outcome.Claimed && o.To == dedupe.StateUnknown:
-		tell("warn", "Unknown", "A worker is retrying. An earlier request may still reach the bank.")
-	case o.From == o.To:
-	case o.To == dedupe.StateInProgress:
-		tell("info", "In progress", "A worker claimed the key and is calling the bank.")
-	case o.To == dedupe.StateExhausted:
-		tell("warn", "Exhausted", "No attempts remain. The payment is waiting for a redrive.")
-	case o.To == dedupe.StateUnknown:
-		tell("warn", "Unknown", "The card may have been charged. claimonce waits in case the request arrives late.")
-	case o.To == dedupe.StateCompleted && resolved:
-		tell("good", "Completed", "The reconciler found the charge at the bank, so the card isn't charged again.")
-	case o.To == dedupe.StateCompleted:
-		tell("good", "Completed", "The bank charged the card. Every retry gets this receipt.")
-	case o.To == dedupe.StateFailed:
-		tell("bad", "Failed", "The bank declined the charge. Every retry gets this result.")
-	case o.To == dedupe.StateTerminated:
-		tell("bad", "Terminated", "An operator terminated the payment. The customer should contact support.")
+func (c timelineClient) postTransition(ctx context.Context, t dedupe.Transition) {
+	post := func(tone, title, text string) { c.postEvent(ctx, t.Key.ID, tone, title, text) }
+	switch resolved := t.Event == "resolve"; {
+	case t.Outcome == outcome.Claimed && t.To == dedupe.StateUnknown:
+		post("warn", "Unknown", "A worker is retrying. An earlier request may still reach the bank.")
+	case t.From == t.To:
+	case t.To == dedupe.StateInProgress:
+		post("info", "In progress", "A worker claimed the key and is calling the bank.")
+	case t.To == dedupe.StateExhausted:
+		post("warn", "Exhausted", "No attempts remain. The payment is waiting for a redrive.")
+	case t.To == dedupe.StateUnknown:
+		post("warn", "Unknown", "The card may have been charged. claimonce waits in case the request arrives late.")
+	case t.To == dedupe.StateCompleted && resolved:
+		post("good", "Completed", "The reconciler found the charge at the bank, so the card isn't charged again.")
+	case t.To == dedupe.StateCompleted:
+		post("good", "Completed", "The bank charged the card. Every retry gets this receipt.")
+	case t.To == dedupe.StateFailed:
+		post("bad", "Failed", "The bank declined the charge. Every retry gets this result.")
+	case t.To == dedupe.StateTerminated:
+		post("bad", "Terminated", "An operator terminated the payment. The customer should contact support.")
 	case resolved:
-		tell("info", "Retryable", "The reconciler found no charge at the bank, so a new attempt is safe.")
+		post("info", "Retryable", "The reconciler found no charge at the bank, so a new attempt is safe.")
 	default:
-		tell("info", "Retryable", "Nothing was charged, so a new attempt is safe.")
+		post("info", "Retryable", "Nothing was charged, so a new attempt is safe.")
 	}
-	if o.Event == "begin_reconcile" && o.To == dedupe.StateUnknown && o.Outcome == outcome.Applied {
-		tell("warn", "Unknown, reconciling", "The reconciler is looking up the key at the bank.")
+	if t.Event == "begin_reconcile" && t.To == dedupe.StateUnknown && t.Outcome == outcome.Applied {
+		post("warn", "Unknown, reconciling", "The reconciler is looking up the key at the bank.")
 	}
 }

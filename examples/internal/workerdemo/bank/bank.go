@@ -74,12 +74,12 @@ func Open(path string) (*Bank, error) {
 	b.file = f
 	lines := bufio.NewScanner(f)
 	for n := 1; lines.Scan(); n++ {
-		var pay journalEntry
-		if err := json.Unmarshal(lines.Bytes(), &pay); err != nil {
+		var entry journalEntry
+		if err := json.Unmarshal(lines.Bytes(), &entry); err != nil {
 			return nil, errors.Join(fmt.Errorf("journal %s, line %d: %w", path, n, err), f.Close())
 		}
-		b.paid = append(b.paid, pay)
-		b.byKey[pay.Key] = pay
+		b.paid = append(b.paid, entry)
+		b.byKey[entry.Key] = entry
 	}
 	return b, lines.Err()
 }
@@ -146,12 +146,12 @@ func (b *Bank) pay(r RefundRequest) (string, error) {
 	if b.voided[r.Key] {
 		return "", ErrVoided
 	}
-	pay := journalEntry{
+	entry := journalEntry{
 		ID: fmt.Sprintf("re_%06d", len(b.paid)+1), Key: r.Key, Operation: r.Reference,
 		Amount: r.Amount, Currency: r.Currency,
 	}
 	if b.file != nil {
-		line, err := json.Marshal(pay)
+		line, err := json.Marshal(entry)
 		if err != nil {
 			return "", err
 		}
@@ -159,9 +159,9 @@ func (b *Bank) pay(r RefundRequest) (string, error) {
 			return "", err
 		}
 	}
-	b.paid = append(b.paid, pay)
-	b.byKey[r.Key] = pay
-	return pay.ID, nil
+	b.paid = append(b.paid, entry)
+	b.byKey[r.Key] = entry
+	return entry.ID, nil
 }
 
 // Void makes the bank reject a key from now on. It returns the refund that was already paid for the key, if any.
@@ -169,24 +169,24 @@ func (b *Bank) Void(key string) (id string, paid bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.voided[key] = true
-	pay, paid := b.byKey[key]
-	return pay.ID, paid
+	entry, paid := b.byKey[key]
+	return entry.ID, paid
 }
 
 // CountRefundsAndDuplicates returns the number of refunds paid for the given references, and how many of those were
 // duplicates.
-func (b *Bank) CountRefundsAndDuplicates(of map[string]bool) (effects, double int) {
+func (b *Bank) CountRefundsAndDuplicates(references map[string]bool) (refunds, duplicates int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	times := map[string]int{}
-	for _, pay := range b.paid {
-		if of[pay.Operation] {
-			effects++
-			times[pay.Operation]++
+	counts := map[string]int{}
+	for _, entry := range b.paid {
+		if references[entry.Operation] {
+			refunds++
+			counts[entry.Operation]++
 		}
 	}
-	for _, n := range times {
-		double += n - 1
+	for _, n := range counts {
+		duplicates += n - 1
 	}
-	return effects, double
+	return refunds, duplicates
 }

@@ -31,7 +31,7 @@ type refundGenerator struct {
 	out []inputLine
 }
 
-func pickRandom(rnd *rand.Rand, from ...string) string { return from[rnd.IntN(len(from))] }
+func pickRandom(rnd *rand.Rand, choices ...string) string { return choices[rnd.IntN(len(choices))] }
 
 func (g *refundGenerator) randomTenant() string {
 	return pickRandom(g.rnd, "acme", "globex", "initech")

@@ -129,12 +129,14 @@ type crashableSource struct {
 	*crashableWorker
 }
 
-func (s crashableSource) Settle(ctx context.Context, m *queue.Message, d queue.Settlement) (moved bool, err error) {
+func (s crashableSource) Settle(
+	ctx context.Context, m *queue.Message, settlement queue.Settlement,
+) (moved bool, err error) {
 	if s.crashed.Load() {
 		return false, nil
 	}
-	d.Delay = min(d.Delay, maxRedeliveryDelay)
-	return s.Source.Settle(ctx, m, d)
+	settlement.Delay = min(settlement.Delay, maxRedeliveryDelay)
+	return s.Source.Settle(ctx, m, settlement)
 }
 
 func (s crashableSource) Extend(ctx context.Context, m *queue.Message) error {

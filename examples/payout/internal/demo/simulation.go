@@ -155,15 +155,15 @@ func (sim *simulation) superviseWorker(ctx context.Context) error {
 	defer processes.Wait()
 	for ctx.Err() == nil {
 		processCtx, stop := context.WithCancel(ctx)
-		failed := make(chan error, 1)
+		errCh := make(chan error, 1)
 		processes.Go(func() {
 			if err := sim.runWorker(processCtx, &crashableWorker{stop: stop}); processCtx.Err() == nil {
-				failed <- err
+				errCh <- err
 			}
 		})
 		select {
 		case <-processCtx.Done():
-		case err := <-failed:
+		case err := <-errCh:
 			stop()
 			return err
 		}
@@ -171,14 +171,14 @@ func (sim *simulation) superviseWorker(ctx context.Context) error {
 	return nil
 }
 
-func (sim *simulation) runWorker(ctx context.Context, p *crashableWorker) error {
+func (sim *simulation) runWorker(ctx context.Context, w *crashableWorker) error {
 	source, err := sim.newSource()
 	if err != nil {
 		return err
 	}
 	app := *sim.app
-	app.Bank = crashableBank{sim.bank, p, &sim.payoutIDs}
-	cfg := app.Worker(crashableSource{source, p}, crashableStore{sim.records, p})
+	app.Bank = crashableBank{sim.bank, w, &sim.payoutIDs}
+	cfg := app.Worker(crashableSource{source, w}, crashableStore{sim.records, w})
 	cfg.Workers = 1 // With one handler, a crash interrupts only the payout whose scenario calls for it.
 	cfg.DrainTimeout = time.Second
 	cfg.Dedupe = shortLeaseConfig()
