@@ -46,8 +46,8 @@ func TestBodiesSealedByVersion01AreReadable(t *testing.T) {
 		client := newClient(t, pinned.Items, dedupe.Config{
 			Results: dedupetest.NewResultStorage(t,
 				results.Config{Codec: dedupetest.XORCodec{}, Blobs: &dedupetest.MemoryBlobStore{Data: pinned.Blobs}}),
-			Sender: outbox.SendFunc(func(_ context.Context, d store.OutboxBatch) error {
-				for _, o := range d.Messages {
+			Sender: outbox.SendFunc(func(_ context.Context, batch store.OutboxBatch) error {
+				for _, o := range batch.Messages {
 					got = append(got, fmt.Sprintf("message %s: %d bytes, %.20s", o.ID, len(o.Body), o.Body))
 				}
 				return nil

@@ -197,11 +197,11 @@ func newNightlyJob(t *testing.T) *nightlyJob {
 	return job
 }
 
-func (j *nightlyJob) send(_ context.Context, d store.OutboxBatch) error {
+func (j *nightlyJob) send(_ context.Context, batch store.OutboxBatch) error {
 	if j.brokerIsDown {
 		return errors.New("the broker is down")
 	}
-	j.sent += len(d.Messages)
+	j.sent += len(batch.Messages)
 	return nil
 }
 

@@ -324,8 +324,8 @@ type lostResponseSender struct {
 	calls atomic.Int32
 }
 
-func (f *lostResponseSender) Send(ctx context.Context, d store.OutboxBatch) error {
-	if err := f.Sender.Send(ctx, d); err != nil {
+func (f *lostResponseSender) Send(ctx context.Context, batch store.OutboxBatch) error {
+	if err := f.Sender.Send(ctx, batch); err != nil {
 		return err
 	}
 	if f.calls.Add(1) == 1 {

@@ -54,8 +54,8 @@ func TestKeyReuseIsDeadLetteredAndLeavesRecordUnchanged(t *testing.T) {
 						h.Handle = c.handle
 					}
 					var keyReuses atomic.Int32
-					h.Config.Dedupe.Observe = func(_ context.Context, o dedupe.Transition) {
-						if o.Outcome == outcome.KeyReuse {
+					h.Config.Dedupe.Observe = func(_ context.Context, tr dedupe.Transition) {
+						if tr.Outcome == outcome.KeyReuse {
 							keyReuses.Add(1)
 						}
 					}

@@ -32,10 +32,10 @@ func (on servicesOnAWS) mustHold(f awsFact) bool {
 }
 
 // rejectCriticalExcuses returns an error if the checklist's known differences include a fact that must hold.
-func rejectCriticalExcuses(p checklist, on servicesOnAWS) error {
+func rejectCriticalExcuses(c checklist, on servicesOnAWS) error {
 	var ids []string
-	for _, f := range p.facts {
-		if _, listed := p.expectedFailures[f.id]; listed && on.mustHold(f) {
+	for _, f := range c.facts {
+		if _, listed := c.expectedFailures[f.id]; listed && on.mustHold(f) {
 			ids = append(ids, f.id)
 		}
 	}

@@ -119,26 +119,26 @@ const (
 // checkAllFacts runs the checks and returns one verdict per fact, in order. SQS checks mostly wait, so they run in
 // parallel. Table checks run sequentially because some emulators roll back a canceled transaction by restoring all
 // tables, which loses concurrent writes.
-func checkAllFacts(ctx context.Context, w *awsEnv, p checklist) []factVerdict {
+func checkAllFacts(ctx context.Context, w *awsEnv, c checklist) []factVerdict {
 	var running sync.WaitGroup
 	running.Go(func() { w.table.create(ctx, w) }) // This must finish before cleanup, or the table could leak.
-	verdicts := make([]factVerdict, len(p.facts))
+	verdicts := make([]factVerdict, len(c.facts))
 	running.Go(func() {
-		for i, f := range p.facts {
+		for i, f := range c.facts {
 			if f.table {
-				verdicts[i] = checkFact(ctx, w, f, p.expectedFailures)
+				verdicts[i] = checkFact(ctx, w, f, c.expectedFailures)
 			}
 		}
 	})
 	slots := make(chan struct{}, maxConcurrentChecks)
-	for i, f := range p.facts {
+	for i, f := range c.facts {
 		if f.table {
 			continue
 		}
 		running.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
-			verdicts[i] = checkFact(ctx, w, f, p.expectedFailures)
+			verdicts[i] = checkFact(ctx, w, f, c.expectedFailures)
 		})
 	}
 	running.Wait()

@@ -135,7 +135,7 @@ type checklist struct {
 
 // runChecksAndCleanUp runs the checks and then cleans up, even if they fail or are interrupted.
 func runChecksAndCleanUp(
-	ctx context.Context, o options, p checklist, s *sqs.Client, d *dynamodb.Client, stdout io.Writer,
+	ctx context.Context, o options, c checklist, s *sqs.Client, d *dynamodb.Client, stdout io.Writer,
 ) error {
 	// Ask the clients, because a flag, a variable or a profile can each redirect a service.
 	onAWS := s.Options().BaseEndpoint == nil && d.Options().BaseEndpoint == nil
@@ -143,18 +143,18 @@ func runChecksAndCleanUp(
 	if err := w.checkReachable(ctx); err != nil {
 		return err
 	}
-	if len(p.library) > 0 {
+	if len(c.library) > 0 {
 		if err := w.checkListable(ctx); err != nil {
 			return err
 		}
 	}
 	fmt.Fprintf(stdout, "The names of this run's queues and tables begin with %s\n", w.prefix)
-	verdicts := checkAllFacts(ctx, w, p)
-	failed := checkLibrary(ctx, w, p.library, stdout)
+	verdicts := checkAllFacts(ctx, w, c)
+	failed := checkLibrary(ctx, w, c.library, stdout)
 	// Print the results first, because the cleanup is slow and a second interrupt aborts it.
 	printReport(stdout, verdicts)
-	if len(p.library) > 0 && ctx.Err() == nil {
-		printLibrarySummary(stdout, onAWS, len(p.library), len(failed))
+	if len(c.library) > 0 && ctx.Err() == nil {
+		printLibrarySummary(stdout, onAWS, len(c.library), len(failed))
 	}
 	blocker := releaseBlocker(verdicts, findServicesOnAWS(s, d))
 	if blocker != nil {

@@ -29,10 +29,10 @@ func bubble(t *testing.T, f func(h *harness)) {
 	synctest.Test(t, func(t *testing.T) { f(newHarness(t)) })
 }
 
-func (h *harness) verify(ctx context.Context, p checklist) (out string, err error) {
+func (h *harness) verify(ctx context.Context, c checklist) (out string, err error) {
 	h.Helper()
 	var buf bytes.Buffer
-	err = runChecksAndCleanUp(ctx, options{prefix: "test-", endpoint: "http://aws.invalid"}, p, h.sqs, h.dynamo, &buf)
+	err = runChecksAndCleanUp(ctx, options{prefix: "test-", endpoint: "http://aws.invalid"}, c, h.sqs, h.dynamo, &buf)
 	return buf.String(), err
 }
 

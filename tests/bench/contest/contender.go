@@ -116,8 +116,8 @@ func FilterContenders(all []Contender, wanted string) []Contender {
 }
 
 // CompareByTransport orders contenders as in [Transports]. Contenders with the same transport compare equal.
-func (c Contender) CompareByTransport(d Contender) int {
-	return cmp.Compare(slices.Index(Transports(), c.Transport), slices.Index(Transports(), d.Transport))
+func (c Contender) CompareByTransport(other Contender) int {
+	return cmp.Compare(slices.Index(Transports(), c.Transport), slices.Index(Transports(), other.Transport))
 }
 
 // HasAllContenders reports whether figures covers every contender for transport and can therefore replace the published

@@ -48,8 +48,8 @@ type Refund struct {
 // contenders that deduplicate only in memory.
 func ScriptedRefunds(n int) []Refund {
 	var script []Refund
-	add := func(m Fault) {
-		script = append(script, Refund{Charge: fmt.Sprintf("ch_%04d", len(script)+1), Fault: m})
+	add := func(f Fault) {
+		script = append(script, Refund{Charge: fmt.Sprintf("ch_%04d", len(script)+1), Fault: f})
 	}
 	for range n {
 		add(NoFault)

@@ -154,9 +154,9 @@ func (b *slowBank) serveSearch(w http.ResponseWriter, key string) {
 		w.WriteHeader(http.StatusBadGateway)
 		return
 	}
-	found := slices.DeleteFunc(b.payments.Payments(), func(p fakebank.Receipt) bool {
-		tooRecent := b.kind == LaggingSearch && time.Since(p.PaidAt) < searchLag
-		return p.Key != key || tooRecent || belongsTo(p.Reference, SearchOverLimit)
+	found := slices.DeleteFunc(b.payments.Payments(), func(r fakebank.Receipt) bool {
+		tooRecent := b.kind == LaggingSearch && time.Since(r.PaidAt) < searchLag
+		return r.Key != key || tooRecent || belongsTo(r.Reference, SearchOverLimit)
 	})
 	_ = json.NewEncoder(w).Encode(found) // This fails only if the client is gone.
 }
@@ -164,9 +164,9 @@ func (b *slowBank) serveSearch(w http.ResponseWriter, key string) {
 // isDownFor reports whether requests with key fail. An outage affects only its own refund, so that all scenarios can
 // run at the same time.
 func (b *slowBank) isDownFor(key string) bool {
-	for _, p := range b.payments.Payments() {
-		if p.Key == key {
-			return belongsTo(p.Reference, Outage) && time.Since(p.PaidAt) < task.Day
+	for _, r := range b.payments.Payments() {
+		if r.Key == key {
+			return belongsTo(r.Reference, Outage) && time.Since(r.PaidAt) < task.Day
 		}
 	}
 	return false

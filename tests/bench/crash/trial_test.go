@@ -83,8 +83,8 @@ func runTrial(t *testing.T, trial crash.Trial) (crash.OutcomeCounts, error) {
 
 func twoOfEach(faults ...crash.Fault) map[crash.Fault]int {
 	counts := map[crash.Fault]int{}
-	for _, m := range faults {
-		counts[m] = 2
+	for _, f := range faults {
+		counts[f] = 2
 	}
 	return counts
 }

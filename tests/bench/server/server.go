@@ -103,15 +103,15 @@ func ServeControlRequests(ctx context.Context, r io.Reader, w io.Writer) error {
 	}
 }
 
-func statsResponse(ctx context.Context, s backend, req Request) (Response, error) {
-	if s == nil {
+func statsResponse(ctx context.Context, b backend, req Request) (Response, error) {
+	if b == nil {
 		return Response{}, errors.New("no run has been prepared")
 	}
 	if req.Left {
-		n, err := s.backlog(ctx)
+		n, err := b.backlog(ctx)
 		return Response{Stats: &RunStats{Left: n}}, err
 	}
-	t, err := s.stats(ctx)
+	t, err := b.stats(ctx)
 	return Response{Stats: &t}, err
 }
 

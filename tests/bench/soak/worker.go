@@ -51,8 +51,8 @@ func RunWorker(ctx context.Context, arg string, in io.Reader, out io.Writer) err
 		_, _ = io.Copy(io.Discard, in)
 		stop()
 	}()
-	l := &effectCounter{plant: w.Plan.Plant}
-	consumers, err := w.consumers(l)
+	counter := &effectCounter{plant: w.Plan.Plant}
+	consumers, err := w.consumers(counter)
 	if err != nil {
 		return err
 	}
@@ -65,15 +65,15 @@ func RunWorker(ctx context.Context, arg string, in io.Reader, out io.Writer) err
 			ended[i] = c.Run(ctx)
 		})
 	}
-	err = printSamples(ctx, w.Plan.SampleInterval, l, lines)
+	err = printSamples(ctx, w.Plan.SampleInterval, counter, lines)
 	stop()
 	running.Wait()
-	sum := l.checksum()
+	sum := counter.checksum()
 	return errors.Join(errors.Join(ended...), err, lines.Encode(outputLine{Sum: &sum}))
 }
 
 // consumers returns one consumer per transport, each with a different recovery strategy.
-func (w workerArgs) consumers(l *effectCounter) ([]*consumer.Consumer, error) {
+func (w workerArgs) consumers(counter *effectCounter) ([]*consumer.Consumer, error) {
 	cfg := w.Queue.AWSConfig()
 	// The load produces dead letters by design, so suppress the warnings about them.
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
@@ -92,7 +92,7 @@ func (w workerArgs) consumers(l *effectCounter) ([]*consumer.Consumer, error) {
 		DeadLetter: w.Topic.DeadLetter, Logger: logger,
 	})
 	first, err := consumer.New(consumer.Config{
-		Operation: "refund", Source: queue, Store: records, Handler: consumer.JSON(l.runInStep),
+		Operation: "refund", Source: queue, Store: records, Handler: consumer.JSON(counter.runInStep),
 		Recovery: reconcile.Lookup(time.Minute, reconcile.Step("pay", inconclusiveLookup)), Logger: logger,
 		Reconciler: reconcile.Config{ScanInterval: reconcile.NeverScan},
 	})
@@ -100,7 +100,7 @@ func (w workerArgs) consumers(l *effectCounter) ([]*consumer.Consumer, error) {
 		return nil, err
 	}
 	payout := consumer.JSON(func(_ context.Context, op *dedupe.Operation, r Request) (string, error) {
-		return l.run(op, r)
+		return counter.run(op, r)
 	})
 	second, err := consumer.New(consumer.Config{
 		Operation: "payout", Source: topic, Store: records, Handler: payout,
@@ -154,7 +154,7 @@ func (c *effectCounter) checksum() EffectChecksum {
 }
 
 // printSamples periodically prints the process's resource usage until ctx is done.
-func printSamples(ctx context.Context, every time.Duration, l *effectCounter, lines *json.Encoder) error {
+func printSamples(ctx context.Context, every time.Duration, counter *effectCounter, lines *json.Encoder) error {
 	start := time.Now()
 	tick := time.NewTicker(every)
 	defer tick.Stop()
@@ -169,7 +169,7 @@ func printSamples(ctx context.Context, every time.Duration, l *effectCounter, li
 			return err
 		}
 		s.After = time.Since(start)
-		s.Handled = l.checksum().Effects
+		s.Handled = counter.checksum().Effects
 		if err := lines.Encode(outputLine{Sample: &s}); err != nil {
 			return fmt.Errorf("writing sample: %w", err)
 		}

@@ -40,12 +40,12 @@ type measuredVariant struct {
 func main() {
 	for _, measure := range []func(measuredVariant) string{measureIdleTimeout, measureGoAway} {
 		var all sync.WaitGroup
-		for name, s := range map[string]measuredVariant{
+		for name, v := range map[string]measuredVariant{
 			"retries allowed":            {dedupe.AtLeastOnce(), false},
 			"guarded":                    {dedupe.AtMostOnce(), false},
 			"guarded, DisableKeepAlives": {dedupe.AtMostOnce(), true},
 		} {
-			all.Go(func() { fmt.Printf("%s (%s)\n", measure(s), name) })
+			all.Go(func() { fmt.Printf("%s (%s)\n", measure(v), name) })
 		}
 		all.Wait()
 	}
@@ -53,7 +53,7 @@ func main() {
 
 // measureIdleTimeout counts the incomplete calls to a server that closes idle connections after one second. The clients
 // pause for about that long between calls.
-func measureIdleTimeout(s measuredVariant) string {
+func measureIdleTimeout(v measuredVariant) string {
 	const workers, calls = 100, 20
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	server.Config.IdleTimeout = time.Second
@@ -64,10 +64,10 @@ func measureIdleTimeout(s measuredVariant) string {
 	var all sync.WaitGroup
 	for range workers {
 		all.Go(func() {
-			client := &http.Client{Transport: &http.Transport{DisableKeepAlives: s.disableKeepAlives}}
+			client := &http.Client{Transport: &http.Transport{DisableKeepAlives: v.disableKeepAlives}}
 			for range calls {
 				time.Sleep(time.Duration(min(rand.ExpFloat64(), 2) * float64(time.Second))) //nolint:gosec // Jitter.
-				if runOneCallOperation(s.recovery, client, url) != nil {
+				if runOneCallOperation(v.recovery, client, url) != nil {
 					lost.Add(1)
 				}
 			}
@@ -79,7 +79,7 @@ func measureIdleTimeout(s measuredVariant) string {
 
 // measureGoAway counts the incomplete calls to an HTTP/2 server that takes about 400 ms per call and sends a GOAWAY
 // after every 50th call.
-func measureGoAway(s measuredVariant) string {
+func measureGoAway(v measuredVariant) string {
 	const workers, calls, callsPerGoAway = 16, 100, 50
 	var served, lost atomic.Int32
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -93,14 +93,14 @@ func measureGoAway(s measuredVariant) string {
 	server.StartTLS()
 	defer server.Close()
 	if transport, ok := server.Client().Transport.(*http.Transport); ok {
-		transport.DisableKeepAlives = s.disableKeepAlives
+		transport.DisableKeepAlives = v.disableKeepAlives
 	}
 	url := "https://" + startLatencyProxy(server)
 	var all sync.WaitGroup
 	for range workers {
 		all.Go(func() {
 			for range calls {
-				if runOneCallOperation(s.recovery, server.Client(), url) != nil {
+				if runOneCallOperation(v.recovery, server.Client(), url) != nil {
 					lost.Add(1)
 				}
 			}

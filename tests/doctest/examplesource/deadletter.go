@@ -13,15 +13,15 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
-func (s *Source) deadLetter(ctx context.Context, d *delivery, how queue.Settlement) error {
+func (s *Source) deadLetter(ctx context.Context, d *delivery, settlement queue.Settlement) error {
 	if s.cfg.DeadLetters == "" {
 		return fmt.Errorf("%w: set Config.DeadLetters", queue.ErrNoDeadLetterQueue)
 	}
-	headers := d.headersForCopy(how.Identity)
-	headers[deadletter.AttributeReason] = how.Reason
-	headers[deadletter.AttributeDetail] = how.Detail
-	headers[deadletter.AttributeAttempts] = strconv.Itoa(how.Attempts)
-	headers[deadletter.AttributeHistory] = how.History
+	headers := d.headersForCopy(settlement.Identity)
+	headers[deadletter.AttributeReason] = settlement.Reason
+	headers[deadletter.AttributeDetail] = settlement.Detail
+	headers[deadletter.AttributeAttempts] = strconv.Itoa(settlement.Attempts)
+	headers[deadletter.AttributeHistory] = settlement.History
 	headers[deadletter.AttributeSource] = s.cfg.Queue
 	return s.move(ctx, d, s.cfg.DeadLetters, headers)
 }

@@ -18,8 +18,8 @@ type Sender struct{ Client *broker.Client }
 func (Sender) Describe() store.SenderCapabilities { return store.SenderCapabilities{} }
 
 // Validate implements [store.Sender].
-func (Sender) Validate(d store.OutboxBatch) error {
-	for _, o := range d.Messages {
+func (Sender) Validate(batch store.OutboxBatch) error {
+	for _, o := range batch.Messages {
 		if o.Group != "" {
 			return fmt.Errorf("examplesource: %w: ordering is unsupported; leave Group empty", queue.ErrMisconfigured)
 		}
@@ -29,12 +29,12 @@ func (Sender) Validate(d store.OutboxBatch) error {
 
 // Send implements [store.Sender]. It may be called again with the same messages after an error or a crash, so each
 // message carries the key, tenant and creation time that the receiver needs to detect duplicates.
-func (s Sender) Send(ctx context.Context, d store.OutboxBatch) error {
-	for _, o := range d.Messages {
+func (s Sender) Send(ctx context.Context, batch store.OutboxBatch) error {
+	for _, o := range batch.Messages {
 		headers := map[string]string{}
 		maps.Copy(headers, o.Attributes)
 		headers[queue.DefaultKeyAttribute] = o.Key
-		headers[queue.DefaultTenantAttribute] = d.Key.Tenant
+		headers[queue.DefaultTenantAttribute] = batch.Key.Tenant
 		headers[queue.DefaultOperationAttribute] = o.Operation
 		headers[queue.DefaultCreatedAtAttribute] = o.CreatedAt.UTC().Format(time.RFC3339Nano)
 		maps.DeleteFunc(headers, func(_, value string) bool { return value == "" })

@@ -110,18 +110,18 @@ func (s *Source) Extend(ctx context.Context, m *queue.Message) error {
 }
 
 // Settle implements [queue.Source].
-func (s *Source) Settle(ctx context.Context, m *queue.Message, how queue.Settlement) (moved bool, err error) {
+func (s *Source) Settle(ctx context.Context, m *queue.Message, settlement queue.Settlement) (moved bool, err error) {
 	d, err := s.deliveryOf(m)
 	if err != nil {
 		return false, err
 	}
-	switch how.Disposition {
+	switch settlement.Disposition {
 	case queue.Acked:
 		err = s.ack(ctx, d)
 	case queue.Nacked:
-		err = s.cfg.Client.Release(ctx, s.cfg.Queue, d.Receipt, how.Delay)
+		err = s.cfg.Client.Release(ctx, s.cfg.Queue, d.Receipt, settlement.Delay)
 	case queue.DeadLettered:
-		err = s.deadLetter(ctx, d, how)
+		err = s.deadLetter(ctx, d, settlement)
 	case queue.Abandoned: // The message is redelivered after the visibility timeout.
 	default:
 		err = errors.New("invalid disposition")

@@ -33,24 +33,24 @@ type Entry struct{ ID, Status string }
 type refunder struct{ bank Bank }
 
 func config(bank Bank) consumer.Config {
-	w := refunder{bank}
+	r := refunder{bank}
 	return consumer.Config{
 		Operation: "refund",
 		Source:    sqs.Queue(os.Getenv("QUEUE_URL")),
 		Store:     dynamo.Table("claimonce"),
-		Handler:   consumer.Call(w.refund),
-		Recovery:  reconcile.Lookup(2*time.Minute, w.find),
+		Handler:   consumer.Call(r.refund),
+		Recovery:  reconcile.Lookup(2*time.Minute, r.find),
 		Timeout:   time.Minute,
 	}
 }
 
 var errDisputed = errors.New("the charge is disputed") // Your client returns this when the bank declines.
 
-func (w refunder) refund(ctx context.Context, downstreamKey string, r Refund) (string, error) {
-	if r.Charge == "" || r.Cents <= 0 { // A missing or misspelled JSON field arrives as zero.
+func (r refunder) refund(ctx context.Context, downstreamKey string, req Refund) (string, error) {
+	if req.Charge == "" || req.Cents <= 0 { // A missing or misspelled JSON field arrives as zero.
 		return "", dedupe.Permanent(errors.New("invalid refund"))
 	}
-	entry, err := w.bank.Refund(ctx, downstreamKey, r)
+	entry, err := r.bank.Refund(ctx, downstreamKey, req)
 	if errors.Is(err, errDisputed) {
 		return "", dedupe.Permanent(err) // The bank said no, so nothing was paid.
 	}
@@ -67,8 +67,8 @@ func (w refunder) refund(ctx context.Context, downstreamKey string, r Refund) (s
 	}
 }
 
-func (w refunder) find(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
-	entries, err := w.bank.Search(ctx, q.DownstreamKey)
+func (r refunder) find(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
+	entries, err := r.bank.Search(ctx, q.DownstreamKey)
 	if err != nil {
 		return "", false, err
 	}

@@ -38,13 +38,13 @@ type broker struct {
 	rejects string // sends to this destination fail
 }
 
-func (b *broker) send(_ context.Context, d store.OutboxBatch) error {
+func (b *broker) send(_ context.Context, batch store.OutboxBatch) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if d.Messages[0].To == b.rejects {
-		return fmt.Errorf("rejected: %s", d.Messages[0].Body)
+	if batch.Messages[0].To == b.rejects {
+		return fmt.Errorf("rejected: %s", batch.Messages[0].Body)
 	}
-	b.got = append(b.got, d.Messages...)
+	b.got = append(b.got, batch.Messages...)
 	return nil
 }
 

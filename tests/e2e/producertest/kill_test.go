@@ -70,9 +70,9 @@ func survivesKills(
 func describe(o dedupe.OutboxMessage) string { return fmt.Sprintln(o.To, o.ID, o.Key, string(o.Body)) }
 
 func runChildProducer(t *testing.T, db database) {
-	client := db.client(t, func(_ context.Context, d store.OutboxBatch) error {
+	client := db.client(t, func(_ context.Context, batch store.OutboxBatch) error {
 		killIfAt(killpoint.BeforeOutboxSend)
-		fmt.Fprint(os.Stdout, describe(d.Messages[0]))
+		fmt.Fprint(os.Stdout, describe(batch.Messages[0]))
 		killIfAt(killpoint.AfterOutboxSend)
 		return nil
 	})

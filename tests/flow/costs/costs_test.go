@@ -147,9 +147,9 @@ func TestDownstreamWorkerDeduplicatesOutboxMessages(t *testing.T) {
 			}
 			sender := sqs.NewSender(sqs.SenderConfig{Client: h.queues})
 			var sent store.OutboxBatch
-			h.send = func(ctx context.Context, d store.OutboxBatch) error {
-				sent = d
-				return sender.Send(ctx, d)
+			h.send = func(ctx context.Context, batch store.OutboxBatch) error {
+				sent = batch
+				return sender.Send(ctx, batch)
 			}
 			if err := h.do(1, sends(to)); err != nil {
 				t.Fatal(err)

@@ -86,8 +86,8 @@ func newHarness(t testing.TB) *harness {
 	h.send = sender.Send
 	h.client, err = dedupe.NewClient(h.store, dedupe.Config{
 		ReconcileGroup: sourceName,
-		Sender: outbox.SendFunc(func(ctx context.Context, d store.OutboxBatch) error {
-			return h.send(ctx, d)
+		Sender: outbox.SendFunc(func(ctx context.Context, batch store.OutboxBatch) error {
+			return h.send(ctx, batch)
 		}),
 	})
 	if err != nil {
