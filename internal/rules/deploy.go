@@ -89,13 +89,13 @@ func checkHandlerCompatible(rec *store.Record, e Claim) codedReason {
 // deferToOtherWorkerVersion rejects a claim so that a different version of the worker can run the operation, for
 // example during a rolling deploy. The attempt is counted, so that an operator is eventually alerted if no such worker
 // takes over.
-func (m *stateMachine) deferToOtherWorkerVersion(next *store.Record, why codedReason) Decision {
+func (m *stateMachine) deferToOtherWorkerVersion(next *store.Record, reason codedReason) Decision {
 	next.Retry.Attempt++
-	d := m.retryOrExhaust(next, why.text, 0).withReasonCode(why.code)
+	d := m.retryOrExhaust(next, reason.text, 0).withReasonCode(reason.code)
 	// If attempts remain, write the new count but tell the caller that its claim was rejected.
 	if d.Outcome == outcome.Applied {
 		d.Outcome = outcome.NotAllowed
-		d.RejectReason = why.text
+		d.RejectReason = reason.text
 	}
 	return d
 }

@@ -36,7 +36,7 @@ func IsLongOutage(rec *store.Record, now time.Time) bool {
 
 // startOutageClock records the start of an outage unless one is already in progress. It reports whether the outage is
 // still in its grace period, during which failures don't count toward MaxAttempts.
-func (m *stateMachine) startOutageClock(next *store.Record) (free bool) {
+func (m *stateMachine) startOutageClock(next *store.Record) (inGracePeriod bool) {
 	if next.Retry.UnavailableSince.IsZero() {
 		next.Retry.UnavailableSince = m.now
 	}

@@ -170,17 +170,17 @@ func (m *stateMachine) markOutboxSent(e MarkOutboxSent) Decision {
 // markMessagesAccepted marks individual messages as sent, so that retries for one failing destination don't flood the
 // others with duplicates.
 func (m *stateMachine) markMessagesAccepted(positions []int) Decision {
-	next, news := cloneRecord(m.rec), false
+	next, changed := cloneRecord(m.rec), false
 	if next.Result == nil {
 		return m.noChange(outcome.Lost)
 	}
-	for i, o := range next.Result.OutboxMessages {
-		if !o.Accepted && slices.Contains(positions, i) {
+	for i, msg := range next.Result.OutboxMessages {
+		if !msg.Accepted && slices.Contains(positions, i) {
 			next.Result.OutboxMessages[i].Accepted = true
-			news = true
+			changed = true
 		}
 	}
-	if !news {
+	if !changed {
 		return m.noChange(outcome.Repeated)
 	}
 	return m.decideWrite(next, outcome.Applied)
