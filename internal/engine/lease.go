@@ -29,10 +29,10 @@ type leaseDeadline struct {
 	lost  bool // ownership of the operation was lost; never reset
 }
 
-func (l *leaseDeadline) extend(from time.Time, d time.Duration) {
+func (l *leaseDeadline) extend(start time.Time, d time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if until := from.Add(d); until.After(l.until) {
+	if until := start.Add(d); until.After(l.until) {
 		l.until = until
 	}
 }
@@ -72,9 +72,9 @@ func (l *leaseDeadline) expiryCause() error {
 }
 
 // extendLease writes a StartStep or RenewLease event. The caller must hold the write lock.
-func (op *Operation) extendLease(ctx context.Context, ev rules.Event, again func(int) bool) error {
+func (op *Operation) extendLease(ctx context.Context, ev rules.Event, waitToRetry func(int) bool) error {
 	started := time.Now()
-	w, err := op.writeOwnerEvent(ctx, ev, again, &casLoopState{})
+	w, err := op.writeOwnerEvent(ctx, ev, waitToRetry, &casLoopState{})
 	if err == nil || !errors.Is(context.Cause(ctx), errHeartbeatStopped) {
 		op.engine.reportTransition(ctx, ev, w, err, op)
 	}
@@ -163,15 +163,15 @@ func (h *leaseHeartbeat) run() {
 		h.mu.Unlock()
 		return
 	}
-	ctx, end := context.WithCancelCause(context.WithoutCancel(h.ctx))
-	defer end(nil)
-	h.cancelRun = end
+	ctx, cancel := context.WithCancelCause(context.WithoutCancel(h.ctx))
+	defer cancel(nil)
+	h.cancelRun = cancel
 	h.done = make(chan struct{})
 	h.mu.Unlock()
 	defer close(h.done)
 	interval := h.op.engine.cfg.RenewInterval
 	for {
-		began := time.Now()
+		started := time.Now()
 		// On Lambda, end the renewal by the invocation's deadline, because a step cannot return during a renewal.
 		err := h.op.renewLease(ctx, detachedctx.CapToHardDeadline(ctx, h.capToLease(interval)))
 		if errors.Is(err, sentinel.ErrLeaseLost) {
@@ -179,7 +179,7 @@ func (h *leaseHeartbeat) run() {
 			return
 		}
 		// The lease runs from the start of the write, so subtract the time that the write took.
-		wait := max(interval-time.Since(began), 0)
+		wait := max(interval-time.Since(started), 0)
 		if err != nil {
 			wait = backoff.EqualJitter(interval / 10)
 		}
@@ -203,8 +203,8 @@ func (h *leaseHeartbeat) interruptHandler(cause error) {
 	h.cancelHandler(cause)
 	if !errors.Is(cause, h.loggedCause) {
 		h.loggedCause = cause
-		h.op.logger().WarnContext(context.WithoutCancel(h.ctx), "a running handler no longer holds its lease", "err",
-			cause)
+		h.op.logger().WarnContext(context.WithoutCancel(h.ctx), "a running handler no longer holds its lease",
+			"err", cause)
 	}
 }
 

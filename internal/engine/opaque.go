@@ -28,7 +28,7 @@ func WrapOpaque[Public, T any, P interface {
 }
 
 // FromClient returns the engine behind a *dedupe.Client, or nil if the client is nil.
-func FromClient[F opaqueWrapper[*Engine]](eng F) *Engine { return unwrapOpaque[*Engine](eng) }
+func FromClient[F opaqueWrapper[*Engine]](client F) *Engine { return unwrapOpaque[*Engine](client) }
 
 // OperationOf returns the operation behind a *dedupe.Operation, or nil if op is nil.
 func OperationOf[F opaqueWrapper[*Operation]](op F) *Operation { return unwrapOpaque[*Operation](op) }
@@ -49,8 +49,8 @@ func HooksOf[F opaqueWrapper[ReconcilerHooks]](reconciler F) ReconcilerHooks {
 }
 
 func unwrapOpaque[T any, F opaqueWrapper[T]](opaque F) (value T) {
-	var none F
-	if opaque == none {
+	var zero F
+	if opaque == zero {
 		return value
 	}
 	return opaque.get()

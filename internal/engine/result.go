@@ -29,15 +29,16 @@ type ResultStorage interface {
 	// EncodeResult encodes res for storage in rec. writer is a unique token identifying the producer of the result.
 	// EncodeResult must enforce its own timeout, and must return within a second once ctx is done. If it fails, the
 	// operation completes without a body, and the returned Omitted field may give the reason.
-	EncodeResult(ctx context.Context, eng *Engine, rec store.Record, writer string, res store.Result) (store.Result,
-		error)
+	EncodeResult(
+		ctx context.Context, eng *Engine, rec store.Record, writer string, res store.Result,
+	) (store.Result, error)
 	// DecodeResult is the inverse of EncodeResult. res is the result stored in rec, with the body removed if it must
 	// not be replayed.
 	DecodeResult(ctx context.Context, eng *Engine, rec store.Record, res store.Result) (store.Result, error)
 	// EncodeMessage compresses and encrypts the operation's outbox message at zero-based index n.
-	EncodeMessage(ctx context.Context, key store.Key, n int, o *store.OutboxMessage) error
+	EncodeMessage(ctx context.Context, key store.Key, n int, msg *store.OutboxMessage) error
 	// DecodeMessage is the inverse of EncodeMessage.
-	DecodeMessage(ctx context.Context, key store.Key, n int, o *store.OutboxMessage) error
+	DecodeMessage(ctx context.Context, key store.Key, n int, msg *store.OutboxMessage) error
 	// WouldDropEncryption reports whether rec has an encrypted result but the storage has no codec to encrypt a
 	// replacement. If so, a new result from an operator is rejected, because it would be stored in plaintext.
 	WouldDropEncryption(rec store.Record) bool
@@ -46,25 +47,25 @@ type ResultStorage interface {
 // PrepareResult prepares a reconciler's or an operator's result for the store; [Operation.Run] does so for handlers.
 // writer is the caller's unique token. PrepareResult never fails: if the body cannot be stored, Omitted says why.
 func (eng *Engine) PrepareResult(ctx context.Context, rec store.Record, writer string, res store.Result) store.Result {
-	if end, ok := ctx.Deadline(); ok { // Leave half of the time for the write that follows.
+	if deadline, ok := ctx.Deadline(); ok { // Leave half of the time for the write that follows.
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Until(end)/2-time.Second)
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2-time.Second)
 		defer cancel()
 	}
 	return eng.prepareResult(ctx, &rec, writer, res)
 }
 
 func (eng *Engine) prepareResult(ctx context.Context, rec *store.Record, writer string, res store.Result) store.Result {
-	kept, err := eng.encodeResult(ctx, rec, writer, eng.filterForReplay(res))
-	if err == nil && len(kept.Body) > eng.cfg.MaxResultBytes {
+	encoded, err := eng.encodeResult(ctx, rec, writer, eng.filterForReplay(res))
+	if err == nil && len(encoded.Body) > eng.cfg.MaxResultBytes {
 		err = fmt.Errorf("%w: MaxResultBytes is %d bytes", store.ErrTooLarge, eng.cfg.MaxResultBytes)
 	}
 	if err != nil {
 		res = eng.filterForReplay(res)
-		res.Omitted = kept.Omitted
+		res.Omitted = encoded.Omitted
 		return eng.dropUnstorableBody(ctx, rec.Key, res, err)
 	}
-	return kept
+	return encoded
 }
 
 func (eng *Engine) encodeResult(
@@ -82,23 +83,23 @@ func (eng *Engine) encodeResult(
 // dropUnstorableBody logs why a body cannot be stored and returns a result small enough for any store. Outbox messages
 // are kept because they are side effects; package outbox limits their size.
 func (eng *Engine) dropUnstorableBody(ctx context.Context, key store.Key, res store.Result, err error) store.Result {
-	log, why := eng.loggerForKey(key).ErrorContext, cmp.Or(res.Omitted, store.OmittedStorageFailed)
+	log, reason := eng.loggerForKey(key).ErrorContext, cmp.Or(res.Omitted, store.OmittedStorageFailed)
 	if errors.Is(err, store.ErrTooLarge) {
-		log, why = eng.loggerForKey(key).WarnContext, store.OmittedTooLarge
+		log, reason = eng.loggerForKey(key).WarnContext, store.OmittedTooLarge
 		err = fmt.Errorf("%w; adjust Config.MaxResultBytes, or give Config.Results a blob store", err)
 	}
 	// A panic in the logger must not prevent the operation from completing.
 	_ = safecall.RunInGoroutine(func() {
 		log(ctx, "the result body was left out of the record; the operation still completes",
-			"why", why, "size", len(res.Body), "err", err)
+			"why", reason, "size", len(res.Body), "err", err)
 	})
-	small := withoutBody(res, why)
-	small.OutboxMessages = res.OutboxMessages
-	return small
+	stripped := withoutBody(res, reason)
+	stripped.OutboxMessages = res.OutboxMessages
+	return stripped
 }
 
-func withoutBody(res store.Result, why string) store.Result {
-	return store.Result{Status: res.Status, Omitted: why, Replay: res.Replay, ValidUntil: res.ValidUntil}
+func withoutBody(res store.Result, reason string) store.Result {
+	return store.Result{Status: res.Status, Omitted: reason, Replay: res.Replay, ValidUntil: res.ValidUntil}
 }
 
 // filterForReplay copies the parts of a result that duplicates may see. It clears the fields that describe how the body
@@ -328,22 +329,22 @@ func (op *Operation) OnTxRejected(f func(err error) error) {
 
 // mapTxRejection converts a transaction rejection into a handler error. It never returns nil, because nothing was
 // committed and the operation must not be considered complete.
-func mapTxRejection(err error, onRejected func(error) error) (out error) {
+func mapTxRejection(err error, onRejected func(error) error) (herr error) {
 	// ErrAborted (a deadlock, for example) does not mean that the handler's writes are invalid, so do not let the
 	// callback make it permanent.
 	if onRejected == nil || errors.Is(err, store.ErrAborted) {
 		return err
 	}
 	if panicErr := safecall.RunInGoroutine(func() {
-		out = safecall.ReplacePanickingError(onRejected(err))
+		herr = safecall.ReplacePanickingError(onRejected(err))
 	}); panicErr != nil {
 		return errors.Join(err, panicErr)
 	}
 	// A missing table or permission affects every operation, and each can succeed once that is fixed.
-	if _, ok := errors.AsType[*misconfiguredTxError](err); ok && (IsPermanent(out) || findGiveUpError(out) != nil) {
+	if _, ok := errors.AsType[*misconfiguredTxError](err); ok && (IsPermanent(herr) || findGiveUpError(herr) != nil) {
 		return err
 	}
-	return cmp.Or(out, err)
+	return cmp.Or(herr, err)
 }
 
 // A misconfiguredTxError is the rejection of a transaction that lacks a table or a permission. It does not cover
