@@ -82,8 +82,8 @@ func (c Config) validate() (p configcheck.Problems) {
 // scanSegments returns the number of segments that the scan divides the table into. Small segments spread the reads
 // evenly over ScanInterval, but each costs at least one call, so very frequent scans use fewer of them.
 func (c Config) scanSegments() int {
-	const most, shortestShare = 256, 2 * time.Second
-	return int(min(max(c.minScanInterval()/shortestShare, 1), most))
+	const maxSegments, minSegmentInterval = 256, 2 * time.Second
+	return int(min(max(c.minScanInterval()/minSegmentInterval, 1), maxSegments))
 }
 
 const day = 24 * time.Hour

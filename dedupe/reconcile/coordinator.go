@@ -120,9 +120,10 @@ func (pc *passCoordinator) runOnce(ctx, workCtx context.Context) error {
 	// Without a scan and without a deadline, a call leaves no unfinished work for the next one to resume.
 	needsCheckpoint := pc.firstOperationReconciler().cfg.ScanInterval != NeverScan || !pc.deadline.IsZero()
 	if needsCheckpoint {
-		limited, cancel := withDeadlineFraction(ctx, pc.deadline, 1, 2) // The lists can be read without the checkpoint.
+		// The lists can be read without the checkpoint.
+		acquireCtx, cancel := withDeadlineFraction(ctx, pc.deadline, 1, 2)
 		defer cancel()
-		if wait, err := pc.acquireLease(limited); wait == 0 {
+		if wait, err := pc.acquireLease(acquireCtx); wait == 0 {
 			return errors.Join(err, pc.runAsLeader(ctx, workCtx))
 		}
 	}
@@ -182,21 +183,21 @@ func (pc *passCoordinator) runAsLeader(ctx, workCtx context.Context) error {
 		passCoordinator: pc, startedAt: time.Now(), countUpdated: make(chan struct{}, 1),
 		lists: pc.newListPass(pc.checkpoint.state.Lists), scan: pc.newScanPass(pc.checkpoint.state.Scan),
 	}
-	leading, stepDown := context.WithCancel(ctx)
+	leaderCtx, stepDown := context.WithCancel(ctx)
 	defer stepDown()
 	var err error
-	ended := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
-		defer close(ended)
+		defer close(done)
 		if pc.isRunOnce {
-			err = t.listAndScanOnce(ctx, leading, workCtx)
+			err = t.listAndScanOnce(ctx, leaderCtx, workCtx)
 		} else {
-			t.listAndScanForever(leading, workCtx)
+			t.listAndScanForever(leaderCtx, workCtx)
 		}
 	}()
-	if lost := t.renewLeaseLoop(ctx, ended); lost {
+	if lost := t.renewLeaseLoop(ctx, done); lost {
 		stepDown()
-		<-ended
+		<-done
 		return err
 	}
 	return errors.Join(err, t.releaseLease(workCtx))
@@ -204,23 +205,23 @@ func (pc *passCoordinator) runAsLeader(ctx, workCtx context.Context) error {
 
 // listAndScanForever runs both passes repeatedly until ctx is done. It is used by Run.
 func (t *leaderTerm) listAndScanForever(ctx, workCtx context.Context) {
-	var scanning sync.WaitGroup
-	defer scanning.Wait()
-	scanning.Go(func() { t.scan.loop(ctx) })
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { t.scan.loop(ctx) })
 	t.pollLists(ctx, workCtx, 0, ctx.Done())
 }
 
 // listAndScanOnce runs both passes for RunOnce, and keeps polling the lists until the scan finishes. Losing the lease
 // cancels only the scan.
-func (t *leaderTerm) listAndScanOnce(ctx, leading, workCtx context.Context) error {
+func (t *leaderTerm) listAndScanOnce(ctx, leaderCtx, workCtx context.Context) error {
 	var scanErr error
-	scanned := make(chan struct{})
+	scanDone := make(chan struct{})
 	go func() {
-		defer close(scanned)
-		scanErr = t.scan.run(leading)
+		defer close(scanDone)
+		scanErr = t.scan.run(leaderCtx)
 	}()
 	pause, listErr := t.lists.run(ctx, workCtx)
-	t.pollLists(ctx, workCtx, pause, scanned)
+	t.pollLists(ctx, workCtx, pause, scanDone)
 	return errors.Join(listErr, scanErr)
 }
 
@@ -247,11 +248,11 @@ func (t *leaderTerm) pollLists(ctx, workCtx context.Context, pause time.Duration
 }
 
 // renewLeaseLoop periodically saves the checkpoint until the passes finish or another process takes over the lease.
-func (t *leaderTerm) renewLeaseLoop(ctx context.Context, ended <-chan struct{}) (lost bool) {
+func (t *leaderTerm) renewLeaseLoop(ctx context.Context, done <-chan struct{}) (lost bool) {
 	pause := t.renewInterval(0)
 	for {
 		select {
-		case <-ended:
+		case <-done:
 			return false
 		case <-t.countUpdated:
 		case <-time.After(pause):
@@ -319,13 +320,13 @@ func (t *leaderTerm) releaseLease(ctx context.Context) error {
 	return err
 }
 
-// withDeadlineFraction returns a context that times out after the given fraction (parts/of) of the time remaining until
-// deadline. If deadline is zero, no timeout is added.
+// withDeadlineFraction returns a context that times out after the given fraction (num/denom) of the time remaining
+// until deadline. If deadline is zero, no timeout is added.
 func withDeadlineFraction(
-	ctx context.Context, deadline time.Time, parts, of int,
+	ctx context.Context, deadline time.Time, num, denom int,
 ) (context.Context, context.CancelFunc) {
 	if deadline.IsZero() {
 		return context.WithCancel(ctx)
 	}
-	return context.WithTimeout(ctx, time.Until(deadline)/time.Duration(of)*time.Duration(parts))
+	return context.WithTimeout(ctx, time.Until(deadline)/time.Duration(denom)*time.Duration(num))
 }

@@ -60,9 +60,9 @@ func (q *delayQueue) addIfAbsent(key dedupe.Key, now time.Time) {
 }
 
 // reschedule sets a record's plan, unless the record is being processed.
-func (q *delayQueue) reschedule(key dedupe.Key, then recheckPlan) {
+func (q *delayQueue) reschedule(key dedupe.Key, plan recheckPlan) {
 	if _, ok := q.markRunning(key); ok {
-		q.markDone(key, then)
+		q.markDone(key, plan)
 	}
 }
 
@@ -94,7 +94,7 @@ func (q *delayQueue) isRunningOrDelayed(rec store.Record, now time.Time) bool {
 }
 
 // markRunning marks a record as running and returns its plan. ok is false if it is already running.
-func (q *delayQueue) markRunning(key dedupe.Key) (then recheckPlan, ok bool) {
+func (q *delayQueue) markRunning(key dedupe.Key) (plan recheckPlan, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	e := q.entries[key]
@@ -111,21 +111,21 @@ func (q *delayQueue) markRunning(key dedupe.Key) (then recheckPlan, ok bool) {
 	return e.plan, true
 }
 
-// markDone marks a record as no longer running and schedules its next check. If then.at is zero, it drops the record.
-func (q *delayQueue) markDone(key dedupe.Key, then recheckPlan) {
+// markDone marks a record as no longer running and schedules its next check. If plan.at is zero, it drops the record.
+func (q *delayQueue) markDone(key dedupe.Key, plan recheckPlan) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	delete(q.entries, key)
-	if !then.at.IsZero() {
-		q.add(key, then)
+	if !plan.at.IsZero() {
+		q.add(key, plan)
 	}
 }
 
-func (q *delayQueue) add(key dedupe.Key, then recheckPlan) {
+func (q *delayQueue) add(key dedupe.Key, plan recheckPlan) {
 	if len(q.entries) >= maxQueued {
 		return
 	}
-	e := &delayQueueEntry{key: key, plan: then}
+	e := &delayQueueEntry{key: key, plan: plan}
 	q.entries[key] = e
 	heap.Push(&q.waiting, e)
 	if e.heapIndex != 0 {

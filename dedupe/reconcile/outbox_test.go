@@ -15,8 +15,8 @@ import (
 // sendingProcess returns a process whose broker accepts every message, but never responds for the destination "silent".
 func (f *fleet) sendingProcess() (p *process, sent *atomic.Int64) {
 	p, sent = f.process(), new(atomic.Int64)
-	p.sender = outbox.SendFunc(func(ctx context.Context, d store.OutboxBatch) error {
-		if d.Messages[0].To == "silent" {
+	p.sender = outbox.SendFunc(func(ctx context.Context, batch store.OutboxBatch) error {
+		if batch.Messages[0].To == "silent" {
 			<-ctx.Done()
 			return ctx.Err()
 		}

@@ -91,14 +91,14 @@ func TestUnsentMessagesAreSent(t *testing.T) {
 		var down atomic.Int64
 		down.Store(1)
 		sent := map[string]*atomic.Int64{"one": {}, "two": {}}
-		send := func(_ context.Context, d store.OutboxBatch) error {
+		send := func(_ context.Context, batch store.OutboxBatch) error {
 			if down.Load() > 0 {
 				return errors.New("no queue")
 			}
-			if !d.Replayed || len(d.Messages) != 1 {
-				t.Errorf("got %+v", d)
+			if !batch.Replayed || len(batch.Messages) != 1 {
+				t.Errorf("got %+v", batch)
 			}
-			sent[string(d.Messages[0].Body)].Add(1)
+			sent[string(batch.Messages[0].Body)].Add(1)
 			return nil
 		}
 		client, w := newClientWith(t, memstore.New(), dedupe.AtLeastOnce(),

@@ -110,8 +110,8 @@ func (p *tableScanPass) requiredRate() float64 {
 // estimateRecords estimates the size of the table. The count reported by the store may be stale or missing, so scan
 // results are considered too.
 func (p *tableScanPass) estimateRecords() int64 {
-	at := p.state.Position
-	extrapolated := at.Scanned * int64(at.Segments) / int64(max(at.StartedSegments, 1))
+	pos := p.state.Position
+	extrapolated := pos.Scanned * int64(pos.Segments) / int64(max(pos.StartedSegments, 1))
 	return max(p.size.Records, p.state.LastCount.Scanned, extrapolated)
 }
 
