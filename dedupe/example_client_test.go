@@ -86,10 +86,10 @@ func ExampleOperation_Fence() {
 
 // One observer prints each transition, and another counts duplicates.
 func ExampleObservers() {
-	show := func(_ context.Context, o dedupe.Transition) { fmt.Println(o.Event, o.Outcome, o.To) }
+	show := func(_ context.Context, t dedupe.Transition) { fmt.Println(t.Event, t.Outcome, t.To) }
 	duplicates := 0
-	count := func(_ context.Context, o dedupe.Transition) {
-		if o.Outcome == outcome.Skipped {
+	count := func(_ context.Context, t dedupe.Transition) {
+		if t.Outcome == outcome.Skipped {
 			duplicates++
 		}
 	}

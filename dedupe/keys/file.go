@@ -38,14 +38,14 @@ func NewFileStore(dir string) (*FileStore, error) {
 	if err != nil {
 		return nil, fmt.Errorf("keys: file: %w", err)
 	}
-	made := os.Mkdir(absolute, 0o700)
-	if made != nil && !errors.Is(made, fs.ErrExist) {
-		return nil, fmt.Errorf("keys: file: %w", made)
+	mkdirErr := os.Mkdir(absolute, 0o700)
+	if mkdirErr != nil && !errors.Is(mkdirErr, fs.ErrExist) {
+		return nil, fmt.Errorf("keys: file: %w", mkdirErr)
 	}
 	// Sync the parent so that the directory itself survives a crash, even if another process just created it. If the
 	// directory already existed, ignore a permission error: it means that someone else set the directory up for us.
 	err = syncDir(filepath.Dir(absolute))
-	if err != nil && (made == nil || !errors.Is(err, fs.ErrPermission)) {
+	if err != nil && (mkdirErr == nil || !errors.Is(err, fs.ErrPermission)) {
 		return nil, fmt.Errorf("keys: file: %w", err)
 	}
 	info, err := os.Stat(absolute)
@@ -69,11 +69,11 @@ func (s *FileStore) LoadOrSave(ctx context.Context, operation, candidate string)
 	path := s.path(operation)
 	key, err := readKeyFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		saved := s.save(path, candidate)
+		saveErr := s.save(path, candidate)
 		// Trust the file rather than the result of the link call. Another process may have won the race, or our own
 		// link may have succeeded despite an error.
-		if key, err = readKeyFile(path); errors.Is(err, fs.ErrNotExist) && saved != nil {
-			err = saved
+		if key, err = readKeyFile(path); errors.Is(err, fs.ErrNotExist) && saveErr != nil {
+			err = saveErr
 		}
 	}
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 
 func ExampleRelay() {
 	ctx, records := context.Background(), memstore.New()
-	sender := outbox.SendFunc(func(_ context.Context, d store.OutboxBatch) error {
-		_, err := fmt.Fprintln(os.Stdout, "sent to", d.Messages[0].To)
+	sender := outbox.SendFunc(func(_ context.Context, batch store.OutboxBatch) error {
+		_, err := fmt.Fprintln(os.Stdout, "sent to", batch.Messages[0].To)
 		return err
 	})
 	client, err := dedupe.NewClient(records, dedupe.Config{Sender: sender})

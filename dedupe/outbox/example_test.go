@@ -13,8 +13,8 @@ import (
 
 // A refund is requested twice, and its receipt is sent once.
 func ExampleSend() {
-	sender := outbox.SendFunc(func(_ context.Context, d store.OutboxBatch) error {
-		fmt.Printf("to %s: %s\n", d.Messages[0].To, d.Messages[0].Body)
+	sender := outbox.SendFunc(func(_ context.Context, batch store.OutboxBatch) error {
+		fmt.Printf("to %s: %s\n", batch.Messages[0].To, batch.Messages[0].Body)
 		return nil
 	})
 	client, err := dedupe.NewClient(memstore.New(), dedupe.Config{Sender: sender})
@@ -39,8 +39,8 @@ func ExampleSend() {
 func ExampleFlush() {
 	ctx := context.Background()
 	records := memstore.New()
-	sender := outbox.SendFunc(func(_ context.Context, d store.OutboxBatch) error {
-		fmt.Println("sent to", d.Messages[0].To)
+	sender := outbox.SendFunc(func(_ context.Context, batch store.OutboxBatch) error {
+		fmt.Println("sent to", batch.Messages[0].To)
 		return nil
 	})
 	client, err := dedupe.NewClient(records, dedupe.Config{Sender: sender})

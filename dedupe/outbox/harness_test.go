@@ -39,14 +39,14 @@ type validatingSender struct {
 
 func (*validatingSender) Describe() store.SenderCapabilities { return store.SenderCapabilities{} }
 
-func (p *validatingSender) Validate(d store.OutboxBatch) error {
-	p.checked = append(p.checked, d)
-	switch d.Messages[0].To {
+func (p *validatingSender) Validate(batch store.OutboxBatch) error {
+	p.checked = append(p.checked, batch)
+	switch batch.Messages[0].To {
 	case "nowhere":
 		return errors.New("no such queue")
 	case "panics":
 		panic("boom")
 	}
-	d.Messages[0].Body[0] = 'X' // This change must not affect the message that is sent.
+	batch.Messages[0].Body[0] = 'X' // This change must not affect the message that is sent.
 	return nil
 }

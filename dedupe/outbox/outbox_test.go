@@ -37,19 +37,19 @@ func TestMessagesAreSentOnceAfterCompletion(t *testing.T) {
 		t.Fatalf("got error %v, unsent %v and %d sends, want one successful send",
 			err, rec.HasUnsentMessages(), len(office.Sent))
 	}
-	d := office.Sent[0]
-	if d.Key != key || d.Replayed || len(d.Messages) != 2 ||
-		d.Messages[0].To != "mails" || d.Messages[1].To != "accounting" ||
-		string(d.Messages[0].Body) != "paid" ||
-		d.Messages[0].Attributes["Kind"] != "receipt" || d.Messages[0].CreatedAt.IsZero() {
-		t.Errorf("got %+v", d)
+	batch := office.Sent[0]
+	if batch.Key != key || batch.Replayed || len(batch.Messages) != 2 ||
+		batch.Messages[0].To != "mails" || batch.Messages[1].To != "accounting" ||
+		string(batch.Messages[0].Body) != "paid" ||
+		batch.Messages[0].Attributes["Kind"] != "receipt" || batch.Messages[0].CreatedAt.IsZero() {
+		t.Errorf("got %+v", batch)
 	}
-	for _, m := range d.Messages {
+	for _, m := range batch.Messages {
 		if m.ID == "" || m.Key != m.ID {
 			t.Errorf("got ID %q and key %q, want a non-empty ID that is also used as the key", m.ID, m.Key)
 		}
 	}
-	if d.Messages[0].ID == d.Messages[1].ID {
+	if batch.Messages[0].ID == batch.Messages[1].ID {
 		t.Error("two messages have the same ID")
 	}
 	reg.TakeCallCounts()
@@ -273,9 +273,9 @@ func TestOperatorResolutionCanIncludeOutboxMessages(t *testing.T) {
 	office, reg := &fakeSender{}, newMapStore()
 	client := newClient(t, reg, dedupe.AtMostOnce(), office.DedupeConfig())
 	inHandler(t, client, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
-	resolve := func(o dedupe.OutboxMessage) (store.Record, error) {
+	resolve := func(msg dedupe.OutboxMessage) (store.Record, error) {
 		return triage.ResolveOutcome(t.Context(), client, reg.Get(key), "ann", "found it", store.StateCompleted,
-			&dedupe.Result{Body: []byte("1"), OutboxMessages: []dedupe.OutboxMessage{o}})
+			&dedupe.Result{Body: []byte("1"), OutboxMessages: []dedupe.OutboxMessage{msg}})
 	}
 	_, err := resolve(dedupe.OutboxMessage{Body: []byte("to nobody")})
 	if err == nil || reg.Get(key).State != store.StateUnknown {

@@ -58,12 +58,12 @@ func (s *relayFixture) CompareAndSwap(
 }
 
 // send skips the rest of a message group once one of its messages is rejected, as real senders do.
-func (s *relayFixture) send(_ context.Context, d store.OutboxBatch) (err error) {
+func (s *relayFixture) send(_ context.Context, batch store.OutboxBatch) (err error) {
 	time.Sleep(time.Second)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var stopped []string
-	for _, m := range d.Messages {
+	for _, m := range batch.Messages {
 		if string(m.Body) == s.rejected {
 			err, stopped = errors.New("rejected"), append(stopped, m.Group)
 		} else if m.Group == "" || !slices.Contains(stopped, m.Group) {

@@ -45,12 +45,12 @@ func resultAssociatedData(r dedupe.Result) associatedData {
 	return associatedData{"result", r.Status, r.ValidUntil.UnixMilli(), []string{r.ContentType, "", "", ""}, r.Headers}
 }
 
-func messageAssociatedData(o dedupe.OutboxMessage, position int) associatedData {
-	texts := []string{o.To, o.Key, o.Group, o.ID}
-	if o.Operation != "" { // Attributes come in pairs, so this single string can't be mistaken for one.
-		texts = append(texts, o.Operation)
+func messageAssociatedData(m dedupe.OutboxMessage, position int) associatedData {
+	texts := []string{m.To, m.Key, m.Group, m.ID}
+	if m.Operation != "" { // Attributes come in pairs, so this single string can't be mistaken for one.
+		texts = append(texts, m.Operation)
 	}
-	return associatedData{"message", position, o.CreatedAt.UnixMilli(), texts, o.Attributes}
+	return associatedData{"message", position, m.CreatedAt.UnixMilli(), texts, m.Attributes}
 }
 
 // digest returns the binding that is passed to the codec. It is part of the stored format: changing it would make
@@ -69,18 +69,18 @@ func (a associatedData) digest(key dedupe.Key, e encodedBody) []byte {
 }
 
 // EncodeMessage implements [engine.ResultStorage].
-func (s *codecAndBlobStorage) EncodeMessage(ctx context.Context, key dedupe.Key, n int, o *dedupe.OutboxMessage) error {
-	e, err := s.compressAndSeal(ctx, key, o.Body, messageAssociatedData(*o, n))
-	o.Body, o.Encoding, o.Size = e.body, e.encoding, e.size
+func (s *codecAndBlobStorage) EncodeMessage(ctx context.Context, key dedupe.Key, n int, m *dedupe.OutboxMessage) error {
+	e, err := s.compressAndSeal(ctx, key, m.Body, messageAssociatedData(*m, n))
+	m.Body, m.Encoding, m.Size = e.body, e.encoding, e.size
 	return err
 }
 
 // DecodeMessage implements [engine.ResultStorage].
-func (s *codecAndBlobStorage) DecodeMessage(ctx context.Context, key dedupe.Key, n int, o *dedupe.OutboxMessage) error {
-	body, err := s.openAndDecompress(ctx, key, encodedBody{o.Body, o.Encoding, o.Size}, messageAssociatedData(*o, n))
-	o.Body = body
-	o.Encoding = ""
-	o.Size = 0
+func (s *codecAndBlobStorage) DecodeMessage(ctx context.Context, key dedupe.Key, n int, m *dedupe.OutboxMessage) error {
+	body, err := s.openAndDecompress(ctx, key, encodedBody{m.Body, m.Encoding, m.Size}, messageAssociatedData(*m, n))
+	m.Body = body
+	m.Encoding = ""
+	m.Size = 0
 	return err
 }
 
@@ -125,11 +125,11 @@ func isSealed(encoding string) bool {
 
 // compressAndSeal compresses before it seals, because sealed bytes do not compress.
 func (s *codecAndBlobStorage) compressAndSeal(
-	ctx context.Context, key dedupe.Key, plain []byte, v associatedData,
+	ctx context.Context, key dedupe.Key, plain []byte, ad associatedData,
 ) (encodedBody, error) {
 	e := encodedBody{body: plain}
-	if small := compress(plain); small != nil {
-		e = encodedBody{small, encodingGzip, len(plain)}
+	if compressed := compress(plain); compressed != nil {
+		e = encodedBody{compressed, encodingGzip, len(plain)}
 	}
 	c := s.cfg.Codec
 	if c == nil {
@@ -140,7 +140,7 @@ func (s *codecAndBlobStorage) compressAndSeal(
 	}
 	e.encoding = strings.TrimPrefix(e.encoding+"+"+c.Name(), "+")
 	e.size = len(plain)
-	body, err := callCodec(ctx, c.Seal, key, e.body, v.digest(key, e))
+	body, err := callCodec(ctx, c.Seal, key, e.body, ad.digest(key, e))
 	if err != nil {
 		return encodedBody{}, fmt.Errorf("codec %s cannot seal the body: %w", c.Name(), err)
 	}
@@ -172,7 +172,7 @@ func compress(plain []byte) []byte {
 
 // openAndDecompress is the inverse of compressAndSeal.
 func (s *codecAndBlobStorage) openAndDecompress(
-	ctx context.Context, key dedupe.Key, e encodedBody, v associatedData,
+	ctx context.Context, key dedupe.Key, e encodedBody, ad associatedData,
 ) ([]byte, error) {
 	if s.cfg.Codec != nil && !s.cfg.AcceptUnsealed && !isSealed(e.encoding) {
 		return nil, errUnsealed
@@ -191,7 +191,7 @@ func (s *codecAndBlobStorage) openAndDecompress(
 			err = fmt.Errorf("%w: the body is sealed by the codec %q: set results.Config.Codec",
 				dedupe.ErrMisconfigured, step)
 		default:
-			if body, err = callCodec(ctx, c.Open, key, body, v.digest(key, e)); err != nil {
+			if body, err = callCodec(ctx, c.Open, key, body, ad.digest(key, e)); err != nil {
 				err = fmt.Errorf("codec %s cannot open the sealed body: %w", step, err)
 			}
 		}
