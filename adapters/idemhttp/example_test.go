@@ -15,7 +15,7 @@ import (
 )
 
 func ExampleJSON() {
-	e, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true})
+	m, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true})
 	if err != nil {
 		panic(err)
 	}
@@ -24,7 +24,7 @@ func ExampleJSON() {
 		return "ch_1", nil
 	}
 	mux := http.NewServeMux()
-	mux.Handle("POST /payments", idemhttp.JSON(e, "pay", dedupe.AtMostOnce(), http.StatusCreated, pay))
+	mux.Handle("POST /payments", idemhttp.JSON(m, "pay", dedupe.AtMostOnce(), http.StatusCreated, pay))
 
 	for range 2 {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/payments", strings.NewReader("4200"))
@@ -41,7 +41,7 @@ func ExampleJSON() {
 // In this example, the function reads the card from the URL path and declines the payment. The retry gets the same
 // error response without running the function again.
 func ExampleFail() {
-	e, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true})
+	m, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -50,7 +50,7 @@ func ExampleFail() {
 		return "", idemhttp.Fail(http.StatusPaymentRequired, "card_expired", "Try another card.")
 	}
 	mux := http.NewServeMux()
-	mux.Handle("POST /cards/{card}", idemhttp.JSON(e, "pay", dedupe.AtMostOnce(), http.StatusCreated, pay))
+	mux.Handle("POST /cards/{card}", idemhttp.JSON(m, "pay", dedupe.AtMostOnce(), http.StatusCreated, pay))
 
 	for range 2 {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/cards/7", strings.NewReader("4200"))
@@ -67,12 +67,12 @@ func ExampleFail() {
 // In this example, an ordinary http.Handler charges a card in a step and then fails. The retry skips the completed
 // step.
 func ExampleOperation() {
-	e, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true})
+	m, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true})
 	if err != nil {
 		log.Fatal(err)
 	}
 	receiptsDown := true
-	pay := e.Once("pay", dedupe.AtLeastOnce(), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	pay := m.Once("pay", dedupe.AtLeastOnce(), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, err := dedupe.Step(r.Context(), idemhttp.Operation(r), "charge",
 			func(context.Context, string) (string, error) {
 				fmt.Println("charging")
@@ -101,7 +101,7 @@ func ExampleOperation() {
 // In this example, the sender puts the event ID in a header. The sender's signature must cover that header.
 func ExampleKeyFunc() {
 	eventID := func(r *http.Request, _ []byte) (string, error) { return r.Header.Get("Webhook-Id"), nil }
-	e, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true, Webhook: &idemhttp.WebhookConfig{
+	m, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true, Webhook: &idemhttp.WebhookConfig{
 		Key:       idemhttp.KeyFunc(eventID),
 		Verify:    func(*http.Request, []byte) error { return nil },                          // Check the signature.
 		CreatedAt: func(*http.Request, []byte) (time.Time, error) { return time.Now(), nil }, // Use the event's time.
@@ -109,7 +109,7 @@ func ExampleKeyFunc() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	ship := e.Once("ship", dedupe.AtLeastOnce(), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	ship := m.Once("ship", dedupe.AtLeastOnce(), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Println("shipping for", r.Header.Get("Webhook-Id"))
 		w.WriteHeader(http.StatusNoContent)
 	}))

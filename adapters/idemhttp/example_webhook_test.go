@@ -44,14 +44,14 @@ func ExampleWebhookConfig() {
 		err := json.Unmarshal(body, &event)
 		return event.Created, err
 	}
-	e, err := idemhttp.New(store, idemhttp.Config{
+	m, err := idemhttp.New(store, idemhttp.Config{
 		SingleTenant: true,
 		Webhook:      &idemhttp.WebhookConfig{Verify: verify, Key: idemhttp.KeyField("/id"), CreatedAt: createdAt},
 	})
 	if err != nil {
 		log.Fatal(err)
 	}
-	mux.Handle("POST /webhooks", e.Once("ship", dedupe.AtLeastOnce(), http.HandlerFunc(ship)))
+	mux.Handle("POST /webhooks", m.Once("ship", dedupe.AtLeastOnce(), http.HandlerFunc(ship)))
 
 	deliverEvent(mux, "evt_1", secret)
 	deliverEvent(mux, "evt_1", secret)

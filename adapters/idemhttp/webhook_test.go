@@ -36,11 +36,11 @@ func justNow(*http.Request, []byte) (time.Time, error) { return time.Now(), nil 
 func deliver(t *testing.T, webhook *idemhttp.WebhookConfig, lines ...string) (statuses string, runs int) {
 	t.Helper()
 	// Leave Logger unset to check that the default works.
-	e, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true, Webhook: webhook})
+	m, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true, Webhook: webhook})
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := e.Once("event", dedupe.AtLeastOnce(), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	h := m.Once("event", dedupe.AtLeastOnce(), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if body, _ := io.ReadAll(r.Body); strings.Contains(string(body), "down") {
 			w.WriteHeader(http.StatusBadGateway)
 			return
@@ -103,7 +103,7 @@ func TestWebhookRedeliveredAfterWindowDoesNotRunAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const window = 7 * 24 * time.Hour
 		happened := time.Now()
-		e, err := idemhttp.New(memstore.New(), idemhttp.Config{
+		m, err := idemhttp.New(memstore.New(), idemhttp.Config{
 			SingleTenant: true,
 			Dedupe:       dedupe.Config{Window: window},
 			Webhook: &idemhttp.WebhookConfig{
@@ -116,7 +116,7 @@ func TestWebhookRedeliveredAfterWindowDoesNotRunAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		runs := 0
-		h := e.Once("event", dedupe.AtLeastOnce(), http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		h := m.Once("event", dedupe.AtLeastOnce(), http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			runs++
 			w.WriteHeader(http.StatusNoContent)
 		}))
@@ -176,7 +176,7 @@ func TestEveryWebhookCallbackCanReadBody(t *testing.T) {
 		}
 		return nil
 	}
-	e, err := idemhttp.New(memstore.New(), idemhttp.Config{
+	m, err := idemhttp.New(memstore.New(), idemhttp.Config{
 		Tenant: func(r *http.Request) string { return r.FormValue("account") },
 		Webhook: &idemhttp.WebhookConfig{
 			Verify:           func(r *http.Request, _ []byte) error { return read(r) },
@@ -191,7 +191,7 @@ func TestEveryWebhookCallbackCanReadBody(t *testing.T) {
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/?account=a", strings.NewReader(form))
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	w := httptest.NewRecorder()
-	e.Once("event", dedupe.AtLeastOnce(), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	m.Once("event", dedupe.AtLeastOnce(), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, r.FormValue("id"))
 	})).ServeHTTP(w, r)
 	if w.Body.String() != "7" {
@@ -432,7 +432,7 @@ func TestEachRejectedWebhookIsLoggedOnceWithoutItsBody(t *testing.T) {
 		{"good", strings.Repeat("secret", 1<<18), http.StatusNoContent, "status=413 problem=body_too_large"},
 	} {
 		var log strings.Builder
-		e, err := idemhttp.New(memstore.New(), idemhttp.Config{
+		m, err := idemhttp.New(memstore.New(), idemhttp.Config{
 			SingleTenant: true, Dedupe: dedupe.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))},
 			Webhook: &idemhttp.WebhookConfig{Verify: signed, Key: idemhttp.KeyField("/id"), CreatedAt: justNow},
 		})
@@ -442,7 +442,7 @@ func TestEachRejectedWebhookIsLoggedOnceWithoutItsBody(t *testing.T) {
 		respond := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(c.status) }
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/?signature="+c.signature,
 			strings.NewReader(c.body))
-		e.Once("event", dedupe.AtLeastOnce(), http.HandlerFunc(respond)).ServeHTTP(httptest.NewRecorder(), r)
+		m.Once("event", dedupe.AtLeastOnce(), http.HandlerFunc(respond)).ServeHTTP(httptest.NewRecorder(), r)
 		got, lines := log.String(), min(len(c.want), 1)
 		leaks := strings.Contains(strings.ReplaceAll(got, "check the secret", ""), "secret")
 		if strings.Count(got, "\n") != lines || !strings.Contains(got, c.want) || leaks {

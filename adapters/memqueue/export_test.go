@@ -20,9 +20,9 @@ func (s *source) Nack(ctx context.Context, m *queue.Message, delay time.Duration
 }
 
 // DeadLetter calls Settle with [queue.DeadLettered].
-func (s *source) DeadLetter(ctx context.Context, m *queue.Message, d queue.Settlement) error {
-	d.Disposition = queue.DeadLettered
-	_, err := s.Settle(ctx, m, d)
+func (s *source) DeadLetter(ctx context.Context, m *queue.Message, settlement queue.Settlement) error {
+	settlement.Disposition = queue.DeadLettered
+	_, err := s.Settle(ctx, m, settlement)
 	return err
 }
 

@@ -21,9 +21,9 @@ func Unwrap(e Envelope, body string) *queue.Message {
 
 // DeadLetterOf builds a dead letter's attributes, using at most room bytes.
 func DeadLetterOf(
-	original map[string]types.MessageAttributeValue, d queue.Settlement, room int,
+	original map[string]types.MessageAttributeValue, settlement queue.Settlement, room int,
 ) (map[string]types.MessageAttributeValue, error) {
-	return deadLetterAttributeBuilder{settlement: d, source: "work", original: original}.buildWithinBytes(room)
+	return deadLetterAttributeBuilder{settlement: settlement, source: "work", original: original}.buildWithinBytes(room)
 }
 
 // FirstSent returns the original send time recorded in a message's attributes, or the zero time if there is none.
@@ -34,11 +34,11 @@ func FirstSent(received map[string]types.MessageAttributeValue) (time.Time, erro
 
 // NextDeadLetter builds the dead-letter attributes for a message with the given attributes and SQS timestamp.
 func NextDeadLetter(
-	received map[string]types.MessageAttributeValue, d queue.Settlement, sent time.Time,
+	received map[string]types.MessageAttributeValue, settlement queue.Settlement, sent time.Time,
 ) (map[string]types.MessageAttributeValue, error) {
 	p, _ := parseOriginalAttributes(received)
 	return deadLetterAttributeBuilder{
-		settlement: d, source: "work", sentAt: optionaltime.Earliest(sent, p.SentAt), original: p.values,
+		settlement: settlement, source: "work", sentAt: optionaltime.Earliest(sent, p.SentAt), original: p.values,
 	}.buildWithinBytes(maxMessageBytes)
 }
 
@@ -55,9 +55,9 @@ func (s *Source) Nack(ctx context.Context, m *queue.Message, delay time.Duration
 }
 
 // DeadLetter calls Settle with [queue.DeadLettered].
-func (s *Source) DeadLetter(ctx context.Context, m *queue.Message, d queue.Settlement) error {
-	d.Disposition = queue.DeadLettered
-	_, err := s.Settle(ctx, m, d)
+func (s *Source) DeadLetter(ctx context.Context, m *queue.Message, settlement queue.Settlement) error {
+	settlement.Disposition = queue.DeadLettered
+	_, err := s.Settle(ctx, m, settlement)
 	return err
 }
 

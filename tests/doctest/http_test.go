@@ -58,11 +58,11 @@ func newAccountMiddleware(t *testing.T, cfg dedupe.Config) *idemhttp.Middleware 
 		id, _ := r.Context().Value(accountKey{}).(string) // Set by your authentication middleware.
 		return id
 	}
-	e, err := idemhttp.New(memstore.New(), idemhttp.Config{Tenant: account, Dedupe: cfg})
+	m, err := idemhttp.New(memstore.New(), idemhttp.Config{Tenant: account, Dedupe: cfg})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return e
+	return m
 }
 
 // postPayment posts a payment as tenant "ann" with the idempotency key "order-3".
@@ -78,9 +78,9 @@ func postPayment(ctx context.Context, server http.Handler) (status int) {
 func TestRetryAfterATimeoutSendsTheSameDownstreamKey(t *testing.T) {
 	t.Parallel()
 	s, bank := newPaymentAPI()
-	e, mux := newAccountMiddleware(t, dedupe.Config{}), http.NewServeMux()
+	m, mux := newAccountMiddleware(t, dedupe.Config{}), http.NewServeMux()
 	recovery := dedupe.SameKey(24 * time.Hour) // This provider remembers each key for a day.
-	mux.Handle("POST /payments", idemhttp.JSON(e, "pay", recovery, http.StatusCreated, s.pay))
+	mux.Handle("POST /payments", idemhttp.JSON(m, "pay", recovery, http.StatusCreated, s.pay))
 
 	for i, want := range []int{http.StatusInternalServerError, http.StatusCreated, http.StatusCreated} {
 		if got := postPayment(t.Context(), mux); got != want {
@@ -98,12 +98,12 @@ func TestFoundChargeStaysListedUntilTheClientRetries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, bank := newPaymentAPI()
-		e := newAccountMiddleware(t, dedupe.Config{ReconcileGroup: "checkout-api"})
+		m := newAccountMiddleware(t, dedupe.Config{ReconcileGroup: "checkout-api"})
 		recovery := reconcile.Lookup(2*time.Minute, reconcile.Step("charge", bank.Find))
-		route := idemhttp.JSON(e, "pay", recovery, http.StatusCreated, s.pay)
+		route := idemhttp.JSON(m, "pay", recovery, http.StatusCreated, s.pay)
 		postPayment(t.Context(), route)
 
-		reconciler, err := reconcile.New(e.Dedupe(), "pay", recovery, reconcile.Config{})
+		reconciler, err := reconcile.New(m.Dedupe(), "pay", recovery, reconcile.Config{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -114,7 +114,7 @@ func TestFoundChargeStaysListedUntilTheClientRetries(t *testing.T) {
 		}
 
 		key := dedupe.Key{Tenant: "ann", Operation: "pay", ID: "order-3"}
-		rec, err := engine.FromClient(e.Dedupe()).Load(t.Context(), key)
+		rec, err := engine.FromClient(m.Dedupe()).Load(t.Context(), key)
 		if err != nil || !rec.Partial() || rec.Attention.Reasons == 0 {
 			t.Errorf("got %+v and %v, want a record that needs attention, with a completed step", rec, err)
 		}
@@ -138,7 +138,7 @@ func _(req *http.Request, key string, retryLater func(key string) error) error {
 	return resp.Body.Close()
 }
 
-func _(e *idemhttp.Middleware, mux *http.ServeMux, queueURL string) {
+func _(m *idemhttp.Middleware, mux *http.ServeMux, queueURL string) {
 	accept := func(ctx context.Context, op *dedupe.Operation, p Payment) (int64, error) {
 		return postgres.Tx(ctx, op, func(tx pgx.Tx) (id int64, err error) {
 			err = tx.QueryRow(ctx, `INSERT INTO payments (tenant, key, cents) VALUES ($1, $2, $3) RETURNING id`,
@@ -150,5 +150,5 @@ func _(e *idemhttp.Middleware, mux *http.ServeMux, queueURL string) {
 			return id, outbox.Send(ctx, op, dedupe.OutboxMessage{To: queueURL, Key: op.Key().ID, Body: body})
 		})
 	}
-	mux.Handle("POST /payments", idemhttp.JSON(e, "accept-payment", dedupe.AtLeastOnce(), http.StatusAccepted, accept))
+	mux.Handle("POST /payments", idemhttp.JSON(m, "accept-payment", dedupe.AtLeastOnce(), http.StatusAccepted, accept))
 }

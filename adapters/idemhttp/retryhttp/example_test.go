@@ -68,11 +68,11 @@ func ExampleUnknownError() {
 }
 
 func flakyServer() *httptest.Server {
-	e, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true})
+	m, err := idemhttp.New(memstore.New(), idemhttp.Config{SingleTenant: true})
 	if err != nil {
 		log.Fatal(err)
 	}
-	pay := idemhttp.JSON(e, "pay", dedupe.AtMostOnce(), http.StatusCreated,
+	pay := idemhttp.JSON(m, "pay", dedupe.AtMostOnce(), http.StatusCreated,
 		func(_ context.Context, _ *dedupe.Operation, p struct {
 			Cents int `json:"cents"`
 		},

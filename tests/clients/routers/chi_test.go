@@ -13,7 +13,7 @@ import (
 
 func TestMiddlewareUnderChi(t *testing.T) {
 	t.Parallel()
-	testRecipe(t, func(e *idemhttp.Middleware, charge func(*http.Request)) http.Handler {
+	testRecipe(t, func(m *idemhttp.Middleware, charge func(*http.Request)) http.Handler {
 		pay := func(w http.ResponseWriter, r *http.Request) {
 			charge(r)
 			switch chi.URLParam(r, "order") {
@@ -34,7 +34,7 @@ func TestMiddlewareUnderChi(t *testing.T) {
 			}
 		}
 		router := chi.NewRouter()
-		router.Method(http.MethodPost, "/payments/{order}", e.Once("pay", dedupe.AtMostOnce(), http.HandlerFunc(pay)))
+		router.Method(http.MethodPost, "/payments/{order}", m.Once("pay", dedupe.AtMostOnce(), http.HandlerFunc(pay)))
 		return router
 	})
 }

@@ -12,12 +12,12 @@ import (
 )
 
 func onceEcho4(
-	e *idemhttp.Middleware, operation string, recovery dedupe.Recovery, h echo.HandlerFunc,
+	m *idemhttp.Middleware, operation string, recovery dedupe.Recovery, h echo.HandlerFunc,
 ) echo.HandlerFunc {
 	return func(c echo.Context) error {
 		defer c.SetRequest(c.Request())
 		defer c.SetResponse(c.Response())
-		e.Once(operation, recovery, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		m.Once(operation, recovery, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			c.SetRequest(r)
 			c.SetResponse(echo.NewResponse(w, c.Echo()))
 			if err := h(c); err != nil {
@@ -30,7 +30,7 @@ func onceEcho4(
 
 func TestMiddlewareUnderEcho4(t *testing.T) {
 	t.Parallel()
-	testRecipe(t, func(e *idemhttp.Middleware, charge func(*http.Request)) http.Handler {
+	testRecipe(t, func(m *idemhttp.Middleware, charge func(*http.Request)) http.Handler {
 		pay := func(c echo.Context) error {
 			charge(c.Request())
 			switch c.Param("order") {
@@ -52,7 +52,7 @@ func TestMiddlewareUnderEcho4(t *testing.T) {
 			return nil
 		}
 		router := echo.New()
-		router.POST("/payments/:order", onceEcho4(e, "pay", dedupe.AtMostOnce(), pay))
+		router.POST("/payments/:order", onceEcho4(m, "pay", dedupe.AtMostOnce(), pay))
 		return router
 	})
 }

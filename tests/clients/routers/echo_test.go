@@ -11,11 +11,11 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-func onceEcho(e *idemhttp.Middleware, operation string, recovery dedupe.Recovery, h echo.HandlerFunc) echo.HandlerFunc {
+func onceEcho(m *idemhttp.Middleware, operation string, recovery dedupe.Recovery, h echo.HandlerFunc) echo.HandlerFunc {
 	return func(c *echo.Context) error {
 		defer c.SetRequest(c.Request())
 		defer c.SetResponse(c.Response())
-		e.Once(operation, recovery, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		m.Once(operation, recovery, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			c.SetRequest(r)
 			c.SetResponse(echo.NewResponse(w, c.Logger()))
 			if err := h(c); err != nil {
@@ -28,7 +28,7 @@ func onceEcho(e *idemhttp.Middleware, operation string, recovery dedupe.Recovery
 
 func TestMiddlewareUnderEcho(t *testing.T) {
 	t.Parallel()
-	testRecipe(t, func(e *idemhttp.Middleware, charge func(*http.Request)) http.Handler {
+	testRecipe(t, func(m *idemhttp.Middleware, charge func(*http.Request)) http.Handler {
 		pay := func(c *echo.Context) error {
 			charge(c.Request())
 			switch c.Param("order") {
@@ -50,7 +50,7 @@ func TestMiddlewareUnderEcho(t *testing.T) {
 			return nil
 		}
 		router := echo.New()
-		router.POST("/payments/:order", onceEcho(e, "pay", dedupe.AtMostOnce(), pay))
+		router.POST("/payments/:order", onceEcho(m, "pay", dedupe.AtMostOnce(), pay))
 		return router
 	})
 }

@@ -16,12 +16,12 @@ import (
 )
 
 func onceGin(
-	router *gin.Engine, e *idemhttp.Middleware, operation string, recovery dedupe.Recovery, h gin.HandlerFunc,
+	router *gin.Engine, m *idemhttp.Middleware, operation string, recovery dedupe.Recovery, h gin.HandlerFunc,
 ) gin.HandlerFunc {
 	return func(c *gin.Context) {
 		writer, request := c.Writer, c.Request
 		defer func() { c.Writer, c.Request = writer, request }()
-		e.Once(operation, recovery, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		m.Once(operation, recovery, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			inner := &ginWriter{ResponseWriter: gin.CreateTestContextOnly(w, router).Writer} // gin has no other API.
 			c.Writer, c.Request = inner, r
 			if h(c); len(c.Errors) == 0 && inner.hasStatus {
@@ -45,7 +45,7 @@ func (w *ginWriter) WriteHeader(status int) {
 
 func TestMiddlewareUnderGin(t *testing.T) {
 	t.Parallel()
-	testRecipe(t, func(e *idemhttp.Middleware, charge func(*http.Request)) http.Handler {
+	testRecipe(t, func(m *idemhttp.Middleware, charge func(*http.Request)) http.Handler {
 		pay := func(c *gin.Context) {
 			charge(c.Request)
 			switch c.Param("order") {
@@ -68,7 +68,7 @@ func TestMiddlewareUnderGin(t *testing.T) {
 			}
 		}
 		router := gin.New()
-		router.POST("/payments/:order", onceGin(router, e, "pay", dedupe.AtMostOnce(), pay))
+		router.POST("/payments/:order", onceGin(router, m, "pay", dedupe.AtMostOnce(), pay))
 		return router
 	})
 }

@@ -15,7 +15,7 @@ import (
 
 // A recipe mounts a handler at POST /payments/{order}. The handler calls charge and then simulates the outcome named by
 // {order}.
-type recipe func(e *idemhttp.Middleware, charge func(*http.Request)) http.Handler
+type recipe func(m *idemhttp.Middleware, charge func(*http.Request)) http.Handler
 
 const (
 	pending = "409 outcome_pending"
@@ -37,14 +37,14 @@ var responses = map[string][2]string{
 
 func newMiddleware(t *testing.T) *idemhttp.Middleware {
 	t.Helper()
-	e, err := idemhttp.New(memstore.New(), idemhttp.Config{
+	m, err := idemhttp.New(memstore.New(), idemhttp.Config{
 		SingleTenant: true,
 		Dedupe:       dedupe.Config{Logger: slog.New(slog.DiscardHandler)},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return e
+	return m
 }
 
 func testRecipe(t *testing.T, mount recipe) {
