@@ -59,14 +59,14 @@ func NewFileStore(dir string) (*FileStore, error) {
 }
 
 // LoadOrSave implements [Store]. It checks the context before it starts, but does not interrupt file operations.
-func (s *FileStore) LoadOrSave(ctx context.Context, operation, candidate string) (string, error) {
+func (s *FileStore) LoadOrSave(ctx context.Context, workID, candidate string) (string, error) {
 	if err := ctx.Err(); err != nil {
 		return "", fmt.Errorf("keys: file: %w", err)
 	}
 	if candidate == "" || strings.ContainsAny(candidate, "\r\n") {
 		return "", errors.New("keys: file: key must be a single non-empty line of text")
 	}
-	path := s.path(operation)
+	path := s.path(workID)
 	key, err := readKeyFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		saveErr := s.save(path, candidate)
@@ -88,11 +88,11 @@ func (s *FileStore) LoadOrSave(ctx context.Context, operation, candidate string)
 
 // CreatedAt returns when an operation's key was saved, or [fs.ErrNotExist] if it has no key. It reads the file's
 // modification time, so preserve those times if you copy the directory.
-func (s *FileStore) CreatedAt(ctx context.Context, operation string) (time.Time, error) {
+func (s *FileStore) CreatedAt(ctx context.Context, workID string) (time.Time, error) {
 	if err := ctx.Err(); err != nil {
 		return time.Time{}, fmt.Errorf("keys: file: %w", err)
 	}
-	info, err := os.Stat(s.path(operation))
+	info, err := os.Stat(s.path(workID))
 	if err != nil {
 		return time.Time{}, fmt.Errorf("keys: file: %w", err)
 	}
@@ -101,20 +101,20 @@ func (s *FileStore) CreatedAt(ctx context.Context, operation string) (time.Time,
 
 // Forget removes the key of a finished operation. A later attempt gets a new key, so the consumer treats it as a new
 // operation. Forgetting a missing key is not an error.
-func (s *FileStore) Forget(ctx context.Context, operation string) error {
+func (s *FileStore) Forget(ctx context.Context, workID string) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("keys: file: %w", err)
 	}
-	if err := os.Remove(s.path(operation)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(s.path(workID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("keys: file: %w", err)
 	}
 	return nil
 }
 
-// path returns the path of the operation's key file. The name is hashed because it may contain slashes or be too long
+// path returns the path of the operation's key file. workID is hashed because it may contain slashes or be too long
 // for a file name, and the hash is hex-encoded because some file systems are case-insensitive.
-func (s *FileStore) path(operation string) string {
-	sum := sha256.Sum256([]byte(operation))
+func (s *FileStore) path(workID string) string {
+	sum := sha256.Sum256([]byte(workID))
 	return filepath.Join(s.dir, hex.EncodeToString(sum[:])+keyFileSuffix)
 }
 

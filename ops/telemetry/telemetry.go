@@ -58,10 +58,10 @@ func New(cfg Config) (*Telemetry, error) {
 // Existing callbacks are still called. Use it if the consumer is constructed elsewhere; otherwise use
 // [Telemetry.NewConsumer], which also registers the gauges.
 func (t *Telemetry) InstrumentConsumer(cfg consumer.Config) consumer.Config {
-	prevContext, prevObserve := cfg.DeliveryContext, cfg.Observe
+	prevDeliveryContext, prevObserve := cfg.DeliveryContext, cfg.Observe
 	cfg.DeliveryContext = func(ctx context.Context, m *queue.Message) context.Context {
-		if prevContext != nil {
-			if derived := prevContext(ctx, m); derived != nil {
+		if prevDeliveryContext != nil {
+			if derived := prevDeliveryContext(ctx, m); derived != nil {
 				ctx = derived
 			}
 		}

@@ -34,8 +34,8 @@ func (s *Store) Purge(ctx context.Context, p store.PurgeRequest) (store.PurgeRes
 }
 
 // Remove deletes a record that has expired by the given time. Call it after exporting the record.
-// done is false if the record has not expired, has changed, or is already gone.
-func (s *Store) Remove(ctx context.Context, rec store.Record, expiredBy time.Time) (done bool, err error) {
+// removed is false if the record has not expired, has changed, or is already gone.
+func (s *Store) Remove(ctx context.Context, rec store.Record, expiredBy time.Time) (removed bool, err error) {
 	deleted, err := s.remove(ctx, store.PurgeRequest{ExpiredBy: expiredBy}, rec)
 	return deleted == 1, wrapError("remove", err)
 }
@@ -44,9 +44,9 @@ func (s *Store) Remove(ctx context.Context, rec store.Record, expiredBy time.Tim
 // removes the result, labels and provider ids, so export the record first. A partially completed record keeps its
 // provider ids.
 //
-// done is false if there is nothing to remove, the result may still be needed, or the record has changed. Strip has no
-// effect on any other kind of record, so do not rely on it to erase personal data.
-func (s *Store) Strip(ctx context.Context, rec store.Record) (done bool, err error) {
+// stripped is false if there is nothing to remove, the result may still be needed, or the record has changed. Strip
+// has no effect on any other kind of record, so do not rely on it to erase personal data.
+func (s *Store) Strip(ctx context.Context, rec store.Record) (stripped bool, err error) {
 	return recordscrub.RemoveUnneededData(ctx, s, rec)
 }
 

@@ -239,11 +239,11 @@ func (w *Worker) detectStallLocked(h Health, sourceErr error) error {
 
 // detectDeliveryStallLocked returns an error if the messages that the worker holds are stuck.
 func (w *Worker) detectDeliveryStallLocked(h Health, progressAt time.Time) error {
-	if idleFor := time.Since(latestTime(progressAt, w.stallResetAt)); idleFor >= w.stallTimeout() &&
+	if stalledFor := time.Since(latestTime(progressAt, w.stallResetAt)); stalledFor >= w.stallTimeout() &&
 		w.expectsAnyProgressLocked() {
 		return fmt.Errorf("no progress for %v: %d messages held, %d handlers running, "+
 			"%d of them ignoring cancellation",
-			idleFor.Round(time.Second), h.InFlight, h.Running, h.HungHandlers)
+			stalledFor.Round(time.Second), h.InFlight, h.Running, h.HungHandlers)
 	}
 	if operation, ok := w.findHungOperationLocked(w.stallTimeout()); ok {
 		return fmt.Errorf("all handlers for operation %q are still running "+
