@@ -64,8 +64,9 @@ func TestAShortTimeoutIsRejectedWithAdvice(t *testing.T) {
 	inBubble(t, "refunds", func(t *testing.T, h *harness) {
 		h.send("a")
 		f, event := onlambda.SQS(h.config()), json.RawMessage(h.event(h.receive(1)))
-		short, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		short, cancel := context.WithTimeout(t.Context(), 8990*time.Millisecond)
 		defer cancel()
+		wantError(t, f(short, event), "has only 8.99s but needs 9s")
 		wantError(t, f(short, event), "raise the function's timeout to 30 s")
 		enough, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
