@@ -7,7 +7,7 @@
 //
 // [Middleware.Once] protects any http.Handler, and [JSON] takes the same kind of function as consumer.JSON.
 // Authenticate and authorize requests before they reach the middleware, because a replayed response bypasses everything
-// that the middleware wraps. See docs/http.md for a guide and the list of error codes.
+// that the middleware wraps. See docs/http.md for a guide, and docs/metrics.md#http-problem-codes for the error codes.
 //
 // The header and the statuses 400, 409 and 422 follow the IETF draft, and errors are problem details (RFC 9457):
 // https://datatracker.ietf.org/doc/draft-ietf-httpapi-idempotency-key-header/
