@@ -213,6 +213,19 @@ test('console', async (t) => {
     assert.match(await page.evaluate(() => navigator.clipboard.readText()), /^[0-9a-f-]{36}$/);
   });
 
+  await t.test("a scan finds a paid refund by the provider's id", async () => {
+    await page.goto(home);
+    await page.getByRole('searchbox').fill('re_16');
+    await page.keyboard.press('Enter');
+    await button(page, 'Start the scan').click();
+    await page.waitForURL(/scan\?q=re_16/);
+    while (await heading(page, 'Scanning').isVisible()) await page.reload();
+    await see(page, 'Found', 'scan');
+    await link(page, 'order-16').click();
+    await see(page, 'order-16', 'paid');
+    assert.equal(await page.locator('.heading .badge').first().textContent(), 'Completed');
+  });
+
   await t.test('a page on another port cannot post to the console', async () => {
     await page.goto(`${home}search?q=order-17&operation=refund`);
     await page.goto(await link(page, "provider's dashboard").getAttribute('href'));
