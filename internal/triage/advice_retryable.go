@@ -166,7 +166,7 @@ func (a *OperatorAdvice) explainStoredDecline(rec store.Record) {
 		a.suggestNewKey(rec)
 	}
 	a.addText("If the handler caught the decline and then hit another error, just fix that error and "+resend,
-		"If it undid its work and then returned the decline, terminate the operation.",
+		"If the handler undid its work and then returned the decline, terminate the operation.",
 		"A duplicate can still run the handler, so don't do the work by hand.")
 	a.suggestEnding(rec)
 }

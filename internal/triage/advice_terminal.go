@@ -39,6 +39,11 @@ func (a *OperatorAdvice) explainTerminated(rec store.Record) {
 		a.addText("An attempt may have taken effect.")
 	}
 	a.addText(consequenceTerminated)
+	// Resolving is not a suggested action, because it would irreversibly record a canceled payment as paid.
+	if !rec.IsRepeatableJob() {
+		a.addText("If it has been paid in full by hand, step 4 of docs/console.md#pay-by-hand records that.",
+			"If it was canceled or reversed, don't resolve it, which would record it as paid.")
+	}
 	condition := "The operation is still needed, and nothing has replaced it"
 	if rec.Partial() { // A retry skips a completed debit even if someone has refunded it.
 		condition += " or undone its completed steps"
