@@ -13,9 +13,14 @@ builds:
     flags: [-trimpath]
     ldflags: ["-s -w -X main.version=v{{ .Version }}"]
     mod_timestamp: "{{ .CommitTimestamp }}"
+    hooks:
+      pre:
+        - cmd: bash .ci/licenses.sh {{ .Os }} {{ .Arch }}
 
 archives:
-  - files: [LICENSE]
+  - files:
+      - LICENSE
+      - {src: "dist/licenses/{{ .Os }}_{{ .Arch }}", dst: licenses}
     format_overrides:
       - {goos: windows, formats: [zip]}
 

@@ -12,6 +12,7 @@ need_go_tool() { [ -x "$1" ] || GOBIN=${1%/*} retry go install "${@:2}"; } # PAT
 
 ACTIONLINT=$(go_tool_path actionlint "$ACTIONLINT_VERSION")
 GOLANGCI=$(go_tool_path golangci-lint "$GOLANGCI_LINT_VERSION")
+GORELEASER=$(go_tool_path goreleaser "$GORELEASER_VERSION")
 GOTESTSUM=$(go_tool_path gotestsum "$GOTESTSUM_VERSION")
 GOVULNCHECK=$(go_tool_path govulncheck "$GOVULNCHECK_VERSION")
 PROMTOOL=$(go_tool_path promtool "$PROMETHEUS_VERSION")
@@ -20,6 +21,11 @@ need_actionlint() { need_go_tool "$ACTIONLINT" "github.com/rhysd/actionlint/cmd/
 
 need_golangci() {
   need_go_tool "$GOLANGCI" "github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$GOLANGCI_LINT_VERSION"
+}
+
+# Building GoReleaser may require a newer Go than the one that it builds the CLI with.
+need_goreleaser() {
+  GOTOOLCHAIN=auto need_go_tool "$GORELEASER" "github.com/goreleaser/goreleaser/v2@$GORELEASER_VERSION"
 }
 
 need_gotestsum() { need_go_tool "$GOTESTSUM" "gotest.tools/gotestsum@$GOTESTSUM_VERSION"; }

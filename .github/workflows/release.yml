@@ -55,7 +55,7 @@ jobs:
           cache: false # Release binaries must not be built from a cache that other runs can write to.
       - uses: goreleaser/goreleaser-action@f06c13b6b1a9625abc9e6e439d9c05a8f2190e94 # v7.2.3
         with:
-          version: v2.18.2 # Dependabot does not update this version.
+          version: v2.18.2 # Dependabot does not update this version, which must match tests/tools/versions.env.
           args: release --clean
         env:
           GITHUB_TOKEN: ${{ github.token }}

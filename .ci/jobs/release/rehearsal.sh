@@ -23,6 +23,10 @@ release_rehearsal() {
   check 'go install builds a CLI that reports its version' as_user "$work" user_installs
   check 'the repository is tidy and builds after the release' in_trial "$work" still_developable
   go_test_in 'stored formats and provider keys are unchanged' "$work/clone" -vet=off "${PINNED[@]}"
+  check 'the workflow uses the same GoReleaser' grep -F "version: $GORELEASER_VERSION " .github/workflows/release.yml
+  check "install GoReleaser $GORELEASER_VERSION" need_goreleaser || return
+  check 'GoReleaser builds an archive' in_trial "$work" archive_builds || return
+  check 'the archive has the licenses and notices of all the code in its binary' in_trial "$work" archive_has_licenses
 }
 
 trial_clone() { # WORK
@@ -124,5 +128,29 @@ still_developable() {
   local folder
   for folder in examples/stripe tests/clients; do
     GOWORK=off go -C "$folder" list -deps ./... >/dev/null
+  done
+}
+
+# Each platform takes minutes to compile, so build only one. Windows links a module that the others don't.
+archive_builds() {
+  sed 's/goos: \[.*/goos: [windows]/; s/goarch: \[.*/goarch: [amd64]/' .goreleaser.yaml >../goreleaser.yaml &&
+    "$GORELEASER" release --snapshot --clean --config ../goreleaser.yaml &&
+    python3 -m zipfile --extract dist/*.zip ../archive
+}
+
+# The list of modules comes from the binary itself, so this check does not depend on what go-licenses found.
+archive_has_licenses() {
+  local modules module files file
+  cmp LICENSE ../archive/LICENSE
+  cmp "$(go env GOROOT)/LICENSE" ../archive/licenses/go/LICENSE
+  modules=$(go version -m ../archive/claimonce.exe | awk '$1 == "dep" { print $2 }' | grep -vF "$TRIAL")
+  for module in $modules; do
+    files=$(find "$(GOWORK=off go -C cmd/claimonce list -m -f '{{.Dir}}' "$module")" -maxdepth 1 -type f |
+      grep -E '/(LICEN[CS]E|COPYING|NOTICE)[^/]*$')
+    while read -r file; do
+      # go-licenses names a directory after the packages in use, which may be below the module's root.
+      [ -n "$(find "../archive/licenses/$module" -type f -exec cmp --silent "$file" {} \; -print)" ] ||
+        { printf 'the archive lacks %s\n' "$file" && return 1; }
+    done <<<"$files"
   done
 }
