@@ -45,8 +45,11 @@ func (a *OperatorAdvice) explainTerminated(rec store.Record) {
 			"If it was canceled or reversed, don't resolve it, which would record it as paid.")
 	}
 	condition := "The operation is still needed, and nothing has replaced it"
-	if rec.Partial() { // A retry skips a completed debit even if someone has refunded it.
+	switch {
+	case rec.Partial(): // A retry skips a completed debit even if someone has refunded it.
 		condition += " or undone its completed steps"
+	case rec.Imported: // An import drops the completed steps, so a retry would repeat them.
+		condition += ". The provider shows that no part of it took effect"
 	}
 	a.addSuggestedAction(ActionAllowRetry, condition, describeRetryConsequence(rec))
 }

@@ -267,6 +267,16 @@ func TestAdviceForImportedRecordReflectsItsContents(t *testing.T) {
 	}
 }
 
+// An import drops the completed steps, so a retry would repeat them.
+func TestRetryOfAnImportedTerminationRequiresThatNothingTookEffect(t *testing.T) {
+	t.Parallel()
+	d, _ := newClient(nil)
+	retry := d.Advise(store.Record{State: store.StateTerminated, Imported: true}).Suggestions[0]
+	if want := "no part of it took effect"; !strings.Contains(retry.Condition, want) {
+		t.Errorf("got the condition %q, want %q", retry.Condition, want)
+	}
+}
+
 // Every worker would refuse this retry, so the advice must not promise one or suggest a redrive.
 func TestAdviceForRetryableRecordWhoseKeyHasExpired(t *testing.T) {
 	withFixture(t, func(t *testing.T, b fixture) {

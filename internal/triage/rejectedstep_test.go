@@ -112,6 +112,9 @@ func TestAdviceForARejectedStepIsToRollBack(t *testing.T) {
 				if err != nil && s.Action != triage.ActionRedrive {
 					t.Errorf("planning suggested action %+v: %v", s, err)
 				}
+				if s.Action == triage.ActionAllowRetry && !strings.Contains(s.Condition, "handler has been fixed") {
+					t.Errorf("got the condition %q, want a retry only after the handler has been fixed", s.Condition)
+				}
 			}
 		})
 	}

@@ -3,7 +3,9 @@ package triage_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -12,6 +14,23 @@ import (
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 )
+
+// Neither record looks as if it could pay. However, a lookup can allow a retry, and a handler can catch a stored
+// decline and call a fallback provider.
+func TestTerminateSaysToStopWorkersAfterADeclineOrBeforeALookup(t *testing.T) {
+	t.Parallel()
+	for name, bank := range map[string]error{"declined": dedupe.Permanent(errDown), "awaiting a lookup": errDown} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPayout(t, "payouts")
+			p.deliver(lookupRecovery(), bank)
+			time.Sleep(time.Hour)
+			plan := must(p.client.PlanDecision(p.record(), triage.Decision{Action: triage.ActionTerminate}))
+			if !strings.Contains(plan.Warning, triage.StopWorkersWarning) {
+				t.Errorf("%s: got %q, want a warning to stop the workers", name, plan.Warning)
+			}
+		})
+	}
+}
 
 // If a termination succeeds without Verified, the operator takes that to mean that it is safe to send a corrected
 // request under a new key.
