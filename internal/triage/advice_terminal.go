@@ -49,7 +49,7 @@ func (a *OperatorAdvice) explainTerminated(rec store.Record) {
 	case rec.Partial(): // A retry skips a completed debit even if someone has refunded it.
 		condition += " or undone its completed steps"
 	case rec.Imported: // An import drops the completed steps, so a retry would repeat them.
-		condition += ". The provider shows that no part of it took effect"
+		condition += ". You have checked that " + noPartTookEffect
 	}
 	a.addSuggestedAction(ActionAllowRetry, condition, describeRetryConsequence(rec))
 }

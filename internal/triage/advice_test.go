@@ -270,11 +270,19 @@ func TestAdviceForImportedRecordReflectsItsContents(t *testing.T) {
 // An import drops the completed steps, so a retry would repeat them.
 func TestRetryOfAnImportedTerminationRequiresThatNothingTookEffect(t *testing.T) {
 	t.Parallel()
-	d, _ := newClient(nil)
-	retry := d.Advise(store.Record{State: store.StateTerminated, Imported: true}).Suggestions[0]
-	if want := "no part of it took effect"; !strings.Contains(retry.Condition, want) {
-		t.Errorf("got the condition %q, want %q", retry.Condition, want)
-	}
+	withFixture(t, func(t *testing.T, b fixture) {
+		b.importAsDone("x")
+		b.force("x", triage.ActionTerminate)
+		condition := b.Advise(b.load("x")).Suggestions[0].Condition
+		const want = "no part of it took effect"
+		if !strings.Contains(condition, want) {
+			t.Errorf("got the condition %q, want %q", condition, want)
+		}
+		plan := must(b.PlanDecision(b.load("x"), triage.Decision{Action: triage.ActionAllowRetry}))
+		if !strings.Contains(plan.Warning, want) {
+			t.Errorf("got the warning %q, want %q", plan.Warning, want)
+		}
+	})
 }
 
 // Every worker would refuse this retry, so the advice must not promise one or suggest a redrive.

@@ -125,11 +125,8 @@ func (a *OperatorAdvice) suggestResolutions(rec store.Record) {
 	// was no side effect is useful only if no one has checked since the last attempt (UnknownEffectOpen) and the
 	// operation is not declared safe to repeat (HasUnknownOutcome).
 	case rec.State != store.StateRetryable, rec.UnknownEffect == store.UnknownEffectOpen && rec.HasUnknownOutcome():
-		condition := subject + " had no effect and should run again"
-		if a.Cause == CauseStepRejected { // Otherwise the retry is rejected too, and leads back to this advice.
-			condition += ", and the handler has been fixed"
-		}
-		a.addSuggestedAction(ActionAllowRetry, condition, describeRetryConsequence(rec))
+		a.addSuggestedAction(ActionAllowRetry, subject+" had no effect and should run again",
+			describeRetryConsequence(rec))
 	}
 	a.addSuggestedAction(ActionTerminate, subject+" had no effect and must never run", consequenceTerminated)
 	if oneOfSeveral {

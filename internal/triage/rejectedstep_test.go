@@ -119,3 +119,19 @@ func TestAdviceForARejectedStepIsToRollBack(t *testing.T) {
 		})
 	}
 }
+
+// The reason code of a rejected step is gone once retries have stopped, but another retry would be rejected too.
+func TestAdviceForARenamedStepOutlastsItsRetries(t *testing.T) {
+	t.Parallel()
+	withFixture(t, func(t *testing.T, b fixture) {
+		b.attempt(job("x"), dedupe.AtMostOnce(), failsInStep(errDown, "hold"))
+		b.force("x", triage.ActionAllowRetry)
+		b.attempt(job("x"), dedupe.AtMostOnce(), runsSteps("hold", "charge"))
+		advice := fmt.Sprint(b.Advise(b.load("x")))
+		for _, want := range []string{"docs/upgrading.md#change-a-handler", "again, and the handler has been fixed"} {
+			if !strings.Contains(advice, want) {
+				t.Errorf("got %s, want %q", advice, want)
+			}
+		}
+	})
+}
