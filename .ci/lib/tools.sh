@@ -23,7 +23,7 @@ need_golangci() {
   need_go_tool "$GOLANGCI" "github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$GOLANGCI_LINT_VERSION"
 }
 
-# Building GoReleaser may require a newer Go than the one that it builds the CLI with.
+# GoReleaser takes about 15 CPU minutes to build, and may require a newer Go than the one that it builds the CLI with.
 need_goreleaser() {
   GOTOOLCHAIN=auto need_go_tool "$GORELEASER" "github.com/goreleaser/goreleaser/v2@$GORELEASER_VERSION"
 }
