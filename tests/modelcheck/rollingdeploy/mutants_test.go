@@ -25,7 +25,7 @@ func TestMutantsAreCaught(t *testing.T) {
 	t.Parallel()
 	all := slices.Concat(callMutants(), reconcileGroupMutants(), keyMutants(), keyExpiryMutants(), crashMutants(),
 		errorMutants(), firstStepMutants(), startedStepMutants(), retryMutants(), correctionMutants(), expiryMutants(),
-		giveUpMutants(), terminalStateMutants(), claimStepMutants())
+		giveUpMutants(), terminalStateMutants(), claimStepMutants(), rejectedSuccessMutants())
 	t.Cleanup(func() {
 		basetest.AddSummaryLine(t, "%11d  mutants of the rules for versions and sources, all caught", len(all))
 	})
