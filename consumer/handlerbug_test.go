@@ -2,6 +2,7 @@ package consumer_test
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"time"
 
@@ -62,6 +63,26 @@ func TestRejectedSuccessBlocksItsGroupForHalfAnHourAtMost(t *testing.T) {
 			return "canceled", nil // This success is rejected because it skips the step that the first attempt called.
 		}
 		return dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) { return "", errBankBusy })
+	})
+}
+
+func TestDeadLetterOfARejectedSuccessDoesNotAdviseARedrive(t *testing.T) {
+	t.Parallel()
+	withReceiveLimit(t, 100, func(t *testing.T, h *harness) {
+		h.Config.Recovery = dedupe.SameKey(time.Hour)
+		h.Handle = func(ctx context.Context, op *dedupe.Operation, _ order) (string, error) {
+			if op.Attempt() > 1 {
+				return "paid without a step", nil
+			}
+			return dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) { return "", errBankBusy })
+		}
+		h.Queue.Send(message("k", `{}`))
+		defer h.StartWorker().Stop()
+		elapse(10 * time.Minute)
+		detail := h.WantDeadLetter("m-k", deadletter.Exhausted).Detail
+		if !strings.Contains(detail, "may have paid outside a step") || strings.Contains(detail, "run it again") {
+			t.Errorf("got %q, want a warning instead of the advice to redrive", detail)
+		}
 	})
 }
 

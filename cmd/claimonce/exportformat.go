@@ -193,7 +193,7 @@ func (e *exportCmd) buildCSVRow(line exportLine, step stepJSON) *csvRow {
 	row.add("key", line.Key)
 	row.add("state", string(line.State))
 	row.add("partial", strconv.FormatBool(line.Partial))
-	row.add("may_have_effect", strconv.FormatBool(line.MayHaveEffect))
+	row.add("may_have_effect", strconv.FormatBool(line.MayHaveEffect || line.SuccessRejected))
 	row.add("created_utc", spreadsheetTime(line.CreatedAt))
 	row.add("ended_utc", spreadsheetTime(line.EndedAt))
 	for _, name := range e.labels {

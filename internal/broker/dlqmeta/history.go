@@ -30,8 +30,10 @@ type OperationHistory struct {
 	// MayHaveEffect is true if the operation is running or its outcome is unknown. It is not included in the dead
 	// letter.
 	MayHaveEffect bool
-	// RedriveAdvice tells the operator what to do next. Unless a step has completed, it is the result of
-	// [RedriveAdvice] for the dead letter's reason.
+	// SuccessRejected is true if the handler may have paid outside a step. It is not included in the dead letter.
+	SuccessRejected bool
+	// RedriveAdvice tells the operator what to do next. Unless a step has completed or a success was rejected, it is
+	// the result of [RedriveAdvice] for the dead letter's reason.
 	RedriveAdvice string
 	// Skipped is true if the handler did not run for this delivery because the record already held a failure.
 	Skipped bool
@@ -44,6 +46,7 @@ func HistoryOf(rec store.Record) OperationHistory {
 		h.State = rules.StateOf(&rec, time.Now())
 	}
 	h.MayHaveEffect = rec.State == store.StateInProgress || rec.HasUnknownOutcome()
+	h.SuccessRejected = rec.SuccessRejected
 	if step, ok := rec.InterruptedStep(); ok {
 		h.UnknownStep = step.Name
 	}
