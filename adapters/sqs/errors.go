@@ -134,7 +134,7 @@ func errorAdvice(err error) string {
 	case "InvalidClientTokenId", "UnrecognizedClientException",
 		"SignatureDoesNotMatch", "InvalidAccessKeyId", "InvalidSecurity",
 		"MissingAuthenticationToken", "MissingAuthenticationTokenException", "IncompleteSignature", "OptInRequired":
-		return "the credentials were rejected: check AWS_PROFILE or the access keys"
+		return awsclient.RejectedCredentialsAdvice
 	case "ExpiredToken", "ExpiredTokenException":
 		return "the session has expired: sign in again"
 	}

@@ -158,7 +158,7 @@ func TestCheckDistinguishesMisconfigurationFromTransientErrors(t *testing.T) {
 		"AccessDeniedException":          "allow sqs:ReceiveMessage",
 		"AccessDenied":                   "sqs:GetQueueAttributes on the dead-letter queue",
 		"InvalidClientTokenId":           "AWS_PROFILE",
-		"UnrecognizedClientException":    "AWS_PROFILE",
+		"UnrecognizedClientException":    "set AWS_ENDPOINT_URL; on AWS, check AWS_PROFILE",
 		"SignatureDoesNotMatch":          "AWS_PROFILE",
 		"InvalidAddress":                 "region",
 		"ExpiredTokenException":          "sign in again",

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -96,5 +98,18 @@ func TestMessageWithTenAttributesKeepsItsOperationName(t *testing.T) {
 		s.change = withMail
 		s.work(time.Minute)
 		s.wantState(mailKey("order-17"), store.StateCompleted)
+	})
+}
+
+func TestCommandsForALocalQueueAskForAnEndpoint(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		url := newRefundApp(h).queue
+		h.arn = "arn:aws:iam::123456789012:user/ann" // The clients have no endpoint.
+		for _, command := range []string{"send order-1 {}", "redrive -o refund", "doctor -o refund"} {
+			wantTexts(t, h.exec(command+" --queue "+url, exitFailed), "would go to AWS", "set AWS_ENDPOINT_URL")
+		}
+		// A queue's name doesn't show that it is local, but AWS rejects the emulator's access key.
+		h.server.Inject(awstest.FailBefore("GetQueueUrl", http.StatusForbidden, "InvalidClientTokenId"))
+		wantTexts(t, h.exec("send order-1 {} --queue refunds", exitFailed), "set AWS_ENDPOINT_URL")
 	})
 }

@@ -229,7 +229,8 @@ func TestTableErrorsAtRuntimeAreReportedAndRecoverable(t *testing.T) {
 		}
 		for code, says := range map[string]string{
 			"ResourceNotFoundException": "there is no such table", "AccessDeniedException": "lack a permission",
-			"UnrecognizedClientException": "credentials were rejected", "InternalServerError": "InternalServerError",
+			"UnrecognizedClientException": "credentials were rejected: for a local emulator, set AWS_ENDPOINT_URL",
+			"InternalServerError":         "InternalServerError",
 		} {
 			remove := h.server.Inject(awstest.FailBefore("", 400, code))
 			err := attempt()

@@ -135,11 +135,11 @@ func TestCheckFailsFastWithActionableErrors(t *testing.T) { //nolint:tparallel /
 			[]string{"table records in region eu-central-1", "lack a permission", "DescribeTable"},
 		},
 		"no credentials": {without("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), "records", []string{
-			"table records", "region eu-central-1", "no credentials: set AWS_PROFILE",
+			"table records", "region eu-central-1", "no credentials", "set AWS_PROFILE",
 		}},
 		"no region": {
 			without("AWS_REGION", "AWS_ENDPOINT_URL"), "records",
-			[]string{"table records", "no region: set AWS_REGION"},
+			[]string{"table records", "no region", "set AWS_REGION"},
 		},
 		"no profile": {map[string]string{"AWS_PROFILE": "nobody"}, "records", []string{"table records", "nobody"}},
 		"no name":    {local(url), "", []string{"name is empty"}},

@@ -264,7 +264,9 @@ func withAdvice(err error) error {
 	case "PermanentRedirect", "AuthorizationHeaderMalformed":
 		return fmt.Errorf("%w: the bucket is in a different region: set AWS_REGION to the bucket's region: %w",
 			store.ErrMisconfigured, err)
-	case "AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken":
+	case "InvalidAccessKeyId":
+		return fmt.Errorf("%w: %s: %w", store.ErrMisconfigured, awsclient.RejectedCredentialsAdvice, err)
+	case "AccessDenied", "SignatureDoesNotMatch", "ExpiredToken":
 		return fmt.Errorf("%w: the credentials are invalid "+
 			"or lack s3:PutObject, s3:GetObject or s3:ListBucket, "+
 			"or Config.Owner does not own the bucket; see docs/runbooks.md#s3-denies-access: %w",

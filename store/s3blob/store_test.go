@@ -169,6 +169,9 @@ func TestS3ErrorCodesMapToSentinelErrors(t *testing.T) {
 			if !errors.Is(err, c.want) || errors.Is(err, results.ErrNoBlob) != (code == "NoSuchKey") {
 				t.Errorf("got %v, want %v", err, c.want)
 			}
+			if code == "InvalidAccessKeyId" && !strings.Contains(err.Error(), "set AWS_ENDPOINT_URL") {
+				t.Errorf("got %v, want advice for a local emulator", err)
+			}
 		})
 	}
 }

@@ -122,7 +122,7 @@ func TestWorkerReportsEachQueueAndTableProblemOnce(t *testing.T) {
 		says        map[string]int
 	}{
 		{missing, "test", map[string]int{"work-missing in region": 1, "there is no such table": 1}},
-		{"", "", map[string]int{"not a valid queue URL": 1, "no credentials: set": 2, "table claimonce": 1}},
+		{"", "", map[string]int{"not a valid queue URL": 1, "no credentials: for": 2, "table claimonce": 1}},
 	} {
 		pointSDKAt(t, server.URL(), c.secret)
 		err := consumer.Run(t.Context(), consumer.Config{

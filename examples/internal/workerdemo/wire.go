@@ -105,9 +105,9 @@ func openSQSQueue(ctx context.Context, o options, local *embeddedAWS) (queue.Sou
 	if err != nil {
 		return nil, nil, "", err
 	}
-	client := awssqs.NewFromConfig(awsCfg)
-	src, err := sqs.New(client, o.queueURL, cfg)
-	return src, sendSQS(client, o.queueURL, o), "the " + kind + " " + o.queueURL, err
+	src := sqs.Queue(o.queueURL, cfg)
+	send := sendSQS(awssqs.NewFromConfig(awsCfg), o.queueURL, o)
+	return src, send, "the " + kind + " " + o.queueURL, src.Check(ctx) // Check the endpoint before sending input.
 }
 
 func openDynamoTable(ctx context.Context, o options, local *embeddedAWS) (store.Store, string, error) {

@@ -100,13 +100,13 @@ func TestOpenFailsFastWithActionableError(t *testing.T) { //nolint:tparallel // 
 		"no credentials": {
 			localEnv(url, "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), "audit",
 			dynamoaudit.Config{},
-			[]string{"table audit", "no credentials: set AWS_PROFILE"},
+			[]string{"table audit", "no credentials", "set AWS_PROFILE"},
 			true,
 		},
 		"no region": {
 			localEnv("", "AWS_REGION"), "audit",
 			dynamoaudit.Config{},
-			[]string{"table audit", "no region: set AWS_REGION"},
+			[]string{"table audit", "no region", "set AWS_REGION"},
 			true,
 		},
 		"local endpoint without a region": {localEnv(url, "AWS_REGION"), "audit", dynamoaudit.Config{}, []string{

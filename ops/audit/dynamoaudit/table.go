@@ -225,7 +225,9 @@ func classifyError(err error) error {
 	switch apiErr.ErrorCode() {
 	case "ResourceNotFoundException":
 		return fmt.Errorf("%w: there is no such table; create it with Setup: %w", dedupe.ErrMisconfigured, err)
-	case "AccessDeniedException", "UnrecognizedClientException":
+	case "UnrecognizedClientException":
+		return fmt.Errorf("%w: %s: %w", dedupe.ErrMisconfigured, awsclient.RejectedCredentialsAdvice, err)
+	case "AccessDeniedException":
 		return fmt.Errorf("%w: the credentials were rejected or lack a required permission: %w",
 			dedupe.ErrMisconfigured, err)
 	case "ValidationException":

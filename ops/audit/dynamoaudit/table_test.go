@@ -200,7 +200,7 @@ func TestDynamoDBErrorsAreClassifiedAndExplained(t *testing.T) {
 		}{
 			"ResourceNotFoundException":   {dedupe.ErrMisconfigured, "there is no such table"},
 			"AccessDeniedException":       {dedupe.ErrMisconfigured, "lack a required permission"},
-			"UnrecognizedClientException": {dedupe.ErrMisconfigured, "were rejected"},
+			"UnrecognizedClientException": {dedupe.ErrMisconfigured, "rejected: for a local emulator"},
 			"ValidationException":         {dedupe.ErrMisconfigured, "wrong key schema"},
 			"InternalServerError":         {nil, "InternalServerError"},
 		} {
