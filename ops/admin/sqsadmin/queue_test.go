@@ -109,6 +109,18 @@ func TestRedriverChecksWhichQueueADeadLetterCameFrom(t *testing.T) {
 	}
 }
 
+// A worker can use such a queue by setting sqs.Config.VisibilityTimeout.
+func TestDeadLetterQueueIsFoundIfTheVisibilityTimeoutIsZero(t *testing.T) {
+	t.Parallel()
+	s := newSharedQueues(t)
+	_, err := s.client.SetQueueAttributes(t.Context(), &awssqs.SetQueueAttributesInput{
+		QueueUrl: new(s.urls["refunds"]), Attributes: map[string]string{"VisibilityTimeout": "0"},
+	})
+	basetest.Must(t, err)
+	_, err = sqsadmin.Queue{Client: s.client, URL: s.urls["refunds"]}.Depth(t.Context())
+	basetest.Must(t, err)
+}
+
 func TestFormerNamesMustBeTheNamesOfOtherQueues(t *testing.T) {
 	t.Parallel()
 	s := newSharedQueues(t)
