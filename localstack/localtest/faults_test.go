@@ -146,7 +146,7 @@ func TestWaitTimesOutIfQueueDoesNotDrain(t *testing.T) {
 		stack.Send(consumertest.Message("k", 1))
 		stack.Wait()
 	})
-	if !strings.Contains(why, "still in the queue after 1ns") {
-		t.Errorf("got failure %q, want a timeout", why)
+	if !strings.Contains(why, "still in the queue after 1ns") || !strings.Contains(why, "Dedupe.Lease") {
+		t.Errorf("got failure %q, want a timeout that names the settings to change", why)
 	}
 }
