@@ -2,6 +2,7 @@ package triage_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -295,6 +296,20 @@ func TestAdviceForRetryableRecordWhoseKeyHasExpired(t *testing.T) {
 				t.Errorf("got %q, want it to say that it is too late: %t", text, wantTooLate)
 			}
 			time.Sleep(56 * time.Minute)
+		}
+	})
+}
+
+// A redrive's preview sends the operator to this advice, which must not just lead back to the redrive.
+func TestAdviceSaysThatAnAllowedRetryGetsTheStoredDecline(t *testing.T) {
+	t.Parallel()
+	withFixture(t, func(t *testing.T, b fixture) {
+		b.attempt(job("x"), dedupe.SameKey(time.Hour), failsInStep(errDown))
+		b.attempt(job("x"), dedupe.SameKey(time.Hour), failsInStep(dedupe.Permanent(errors.New("insufficient funds"))))
+		b.force("x", triage.ActionAllowRetry)
+		const want = "the next run gets that decline without asking the provider"
+		if got := strings.Join(b.Advise(b.load("x")).Text, " "); !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	})
 }
