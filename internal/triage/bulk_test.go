@@ -120,6 +120,10 @@ func TestBulkSkipsRecordsThatNeedIndividualReview(t *testing.T) {
 		b.force(id, triage.ActionTerminate)
 	}
 	importAsTerminated := func(b fixture, id string) { importFailed(b.t.Context(), b.Client, job(id)) }
+	skipStep := func(b fixture, id string) {
+		b.attempt(job(id), dedupe.SameKey(time.Hour), failsInStep(dedupe.NotCommitted(errDown)))
+		b.attempt(job(id), dedupe.SameKey(time.Hour), runsSteps())
+	}
 	corrupt := func(b fixture, id string) {
 		b.decline(id)
 		b.edit(id, func(rec *store.Record) { rec.Fingerprint = "" })
@@ -136,6 +140,7 @@ func TestBulkSkipsRecordsThatNeedIndividualReview(t *testing.T) {
 		"unknown":            {fixture.timeOut, dedupe.StateFailed, retryAll, "is unknown, not failed"},
 		"misspelled":         {stayQueued, dedupe.StateFailed, terminateAll, "is not_seen, not failed"},
 		"corrupt":            {corrupt, dedupe.StateFailed, retryAll, "corrupt or was written by a newer version"},
+		"rejected success":   {skipStep, dedupe.StateUnknown, retryAll, "may have paid outside a step"},
 		"retry completed":    {fixture.pay, dedupe.StateCompleted, retryAll, "never runs again"},
 		"retry crashed":      {fixture.crash, dedupe.StateRetryable, retryAll, "is unknown, not retryable"},
 		"terminate crashed":  {fixture.crash, dedupe.StateUnknown, terminateAll, "may have taken effect"},
