@@ -331,3 +331,14 @@ func TestOperationUnavailableForHoursIsListedAndCanBeTerminated(t *testing.T) {
 		wantTexts(t, h.exec("list", 0), "nothing found")
 	})
 }
+
+// A script that is generated from the provider's statement knows nothing about a payment outside a step.
+func TestResumingAfterARejectedSuccessNeedsAPreview(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.runSteps("a", dedupe.SameKey(day), nil, errNotSent)
+		h.runSteps("a", dedupe.SameKey(day), nil)
+		const command = "allow-retry a -o refund -t acme --reason r --yes"
+		wantTexts(t, h.exec(command, exitRejected), "without --yes or --apply")
+		h.exec(command+h.revFlag("a"), exitOK)
+	})
+}
