@@ -1,6 +1,9 @@
 package main
 
-import "github.com/claimonce/claimonce/store"
+import (
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/store"
+)
 
 // plainTerminate picks the terminate command that has neither --verified nor --queued.
 const plainTerminate = "refund --reason 'canceled'"
@@ -23,4 +26,12 @@ func anUnknownPaymentIsPaidByHand(d *drill) {
 	d.previewAndApply("paid by check")
 	d.send(drillKey)
 	d.wantResolved(store.StateCompleted, 0)
+}
+
+func aCanceledOrderIsTerminated(d *drill) {
+	d.runSteps(drillKey, dedupe.SameKey(day), nil, errRequestLost)
+	d.runSteps(drillKey, dedupe.SameKey(day), nil) // The handler sees the cancellation and returns early.
+	d.argValues["$key"] = drillKey
+	d.runMatching("terminate", exitOK, "-t", "acme")
+	d.wantState(keyOf(drillKey), store.StateTerminated)
 }
