@@ -335,8 +335,9 @@ func TestOperationUnavailableForHoursIsListedAndCanBeTerminated(t *testing.T) {
 // A script that is generated from the provider's statement knows nothing about a payment outside a step.
 func TestResumingAfterARejectedSuccessNeedsAPreview(t *testing.T) {
 	withCLI(t, func(t *testing.T, h *harness) {
-		h.runSteps("a", dedupe.SameKey(day), nil, errNotSent)
+		h.runSteps("a", dedupe.SameKey(day), nil, errResponseLost)
 		h.runSteps("a", dedupe.SameKey(day), nil)
+		h.exec("resolve a -o refund -t acme --step pay-0 --provider-id re_1 --reason booked --yes", exitRejected)
 		const command = "allow-retry a -o refund -t acme --reason r --yes"
 		wantTexts(t, h.exec(command, exitRejected), "without --yes or --apply")
 		h.exec(command+h.revFlag("a"), exitOK)
