@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
@@ -32,9 +33,10 @@ var (
 type outboxFixture struct {
 	fixture
 
-	t      *testing.T
-	useSQL bool
-	sent   []string // the destinations of the messages
+	t        *testing.T
+	useSQL   bool
+	sent     []string // the destinations of the messages
+	payments int      // how often a step's function has run
 }
 
 func withOutboxOnBothDrivers(t *testing.T, test func(t *testing.T, x *outboxFixture)) {
@@ -42,17 +44,20 @@ func withOutboxOnBothDrivers(t *testing.T, test func(t *testing.T, x *outboxFixt
 	for name, useSQL := range map[string]bool{"pgx": false, "sql": true} {
 		t.Run(name, func(t *testing.T) {
 			x := &outboxFixture{fixture: newFixture(t), t: t, useSQL: useSQL}
-			send := func(_ context.Context, batch store.OutboxBatch) error {
-				for _, m := range batch.Messages {
-					x.sent = append(x.sent, m.To)
-				}
-				return nil
-			}
-			cfg := dedupe.Config{Sender: outbox.SendFunc(send)}
-			x.client = dedupetest.NewClient(t, x.store, dedupe.AtLeastOnce(), cfg)
+			x.client = x.newClient(dedupe.AtLeastOnce())
 			test(t, x)
 		})
 	}
+}
+
+func (x *outboxFixture) newClient(recovery dedupe.Recovery) *dedupe.Client {
+	send := func(_ context.Context, batch store.OutboxBatch) error {
+		for _, m := range batch.Messages {
+			x.sent = append(x.sent, m.To)
+		}
+		return nil
+	}
+	return dedupetest.NewClient(x.t, x.store, recovery, dedupe.Config{Sender: outbox.SendFunc(send)})
 }
 
 // handlerCalls are the calls that a handler can make during one attempt.
@@ -75,7 +80,10 @@ func (x *outboxFixture) attempt(want store.State, handle func(handlerCalls) erro
 				}
 			},
 			step: func(name string) error {
-				_, err := dedupe.Step(ctx, op, name, func(context.Context, string) (string, error) { return "id", nil })
+				_, err := dedupe.Step(ctx, op, name, func(context.Context, string) (string, error) {
+					x.payments++
+					return "id", nil
+				})
 				return err
 			},
 			book: func(f func(func(string)) error) error { return x.book(ctx, op, f) },
@@ -155,6 +163,41 @@ func TestSecondTxCannotCommitWithMessageOfFailedTx(t *testing.T) {
 			return c.book(func(func(string)) error { c.send("payouts"); return nil })
 		})
 		x.wantEffects(0, "")
+	})
+}
+
+// A deadlock is transient, so a refund that has been paid must be booked without an operator.
+func TestAttemptIsRetriedAfterMessageInDeadlockedTx(t *testing.T) {
+	t.Parallel()
+	withOutboxOnBothDrivers(t, func(t *testing.T, x *outboxFixture) {
+		x.client = x.newClient(dedupe.SameKey(time.Hour))
+		deadlocks := 1
+		refund := func(c handlerCalls) (err error) {
+			if err = c.step("pay"); err != nil {
+				return err
+			}
+			for range 2 {
+				err = c.book(func(exec func(string)) error {
+					c.send("receipts")
+					if deadlocks == 0 {
+						return nil
+					}
+					deadlocks--
+					exec(`DO $$ BEGIN RAISE deadlock_detected; END $$`)
+					return errInternal
+				})
+				if err == nil {
+					break
+				}
+			}
+			return err
+		}
+		x.attempt(store.StateRetryable, refund)
+		x.attempt(store.StateCompleted, refund)
+		x.wantEffects(1, "receipts")
+		if x.payments != 1 {
+			t.Errorf("got %d payments, want 1", x.payments)
+		}
 	})
 }
 
