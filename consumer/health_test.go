@@ -212,6 +212,51 @@ func TestSourceCheckIsRetriedAfterTimeout(t *testing.T) {
 	})
 }
 
+type storeWithCheck struct {
+	store.Store
+
+	check func(context.Context) error
+}
+
+func (s storeWithCheck) Describe() store.Capabilities { return store.Capabilities{Check: s.check} }
+
+func TestHealthBlamesTheDependencyThatFailsTheStartupCheck(t *testing.T) {
+	for _, c := range []struct {
+		sourceErr, storeErr error
+		want                string
+	}{
+		{errBroken, nil, "503 pay: source failing"},
+		{nil, errBroken, "503 pay: store unreachable"},
+		{errBroken, errBroken, "503 pay: store unreachable"},
+	} {
+		inBubble(t, func(t *testing.T, h *harness) {
+			recoversAt := time.Now().Add(time.Minute)
+			failingWith := func(err error) func(context.Context) error {
+				return func(context.Context) error {
+					if time.Now().Before(recoversAt) {
+						return err
+					}
+					return nil
+				}
+			}
+			refunds, err := workertest.NewConsumer("pay", sourceWithCheck{h.Queue, failingWith(c.sourceErr)},
+				storeWithCheck{h.Store, failingWith(c.storeErr)}, consumer.JSON(h.CountAndHandle),
+				consumer.Config{Recovery: dedupe.AtLeastOnce()})
+			basetest.Must(t, err)
+			w := workertest.StartWorker(t, refunds)
+			elapse(30 * time.Second)
+			basetest.WantEqual(t, "during the outage", probe(t, "/readyz", refunds), c.want)
+			got := refunds.Health()
+			if !errors.Is(got.ReceiveErr, c.sourceErr) || !errors.Is(got.StoreErr, c.storeErr) {
+				t.Errorf("got %v and %v, want %v and %v", got.ReceiveErr, got.StoreErr, c.sourceErr, c.storeErr)
+			}
+			elapse(2 * time.Minute)
+			basetest.WantEqual(t, "after the outage", probe(t, "/readyz", refunds), "200 pay: ok")
+			w.Stop()
+		})
+	}
+}
+
 // hangingStore fails every call. Its reads first block until release is closed, ignoring their context.
 type hangingStore struct{ release chan struct{} }
 

@@ -228,7 +228,7 @@ func (c hookedContext) Err() error {
 // which would wrap the test's context in its own.
 type noopProcessor struct{ worker.Processor }
 
-func (noopProcessor) Check(context.Context) error { return nil }
+func (noopProcessor) Check(context.Context) worker.CheckResult { return worker.CheckResult{} }
 
 func (noopProcessor) OnWorkerStart(context.Context) {}
 

@@ -13,7 +13,7 @@ import (
 // Package consumer supplies the Processor that claims each idempotency key and runs the handler.
 type Processor interface {
 	// Check is called before the first receive. The worker retries every error except [queue.ErrMisconfigured].
-	Check(ctx context.Context) error
+	Check(ctx context.Context) CheckResult
 	// OnWorkerStart is called once, after Check has passed. It may start background work with [Worker.Go].
 	OnWorkerStart(ctx context.Context)
 	// NewTask creates the task for a delivery and may set d.Key and d.Scope.
@@ -53,4 +53,12 @@ const postponed queue.Disposition = math.MaxUint8
 // Nack returns a settlement that requeues the message for redelivery after delay.
 func Nack(delay time.Duration) queue.Settlement {
 	return queue.Settlement{Disposition: queue.Nacked, Delay: delay}
+}
+
+// A CheckResult is the result of the startup check.
+type CheckResult struct {
+	Err error // every failure, or nil if the check passed
+	// SourceErr and StoreErr are the parts of Err that [Health] reports. Both are nil if only another dependency
+	// failed, such as the outbox sender.
+	SourceErr, StoreErr error
 }

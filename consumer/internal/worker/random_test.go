@@ -175,7 +175,7 @@ func (c *chaosTest) start() *process {
 	return p
 }
 
-func (*process) Check(context.Context) error { return nil }
+func (*process) Check(context.Context) worker.CheckResult { return worker.CheckResult{} }
 
 func (*process) OnWorkerStart(context.Context) {}
 
