@@ -31,7 +31,9 @@ func anUnknownPaymentIsPaidByHand(d *drill) {
 func aCanceledOrderIsTerminated(d *drill) {
 	d.runSteps(drillKey, dedupe.SameKey(day), nil, errRequestLost)
 	d.runSteps(drillKey, dedupe.SameKey(day), nil) // The handler sees the cancellation and returns early.
+	d.process(nil)
 	d.argValues["$key"] = drillKey
 	d.runMatching("terminate", exitOK, "-t", "acme")
 	d.wantState(keyOf(drillKey), store.StateTerminated)
+	wantTexts(d.t, d.runMatching("discard", exitOK, drillKey), "discarded: 1")
 }

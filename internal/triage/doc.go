@@ -26,4 +26,5 @@
 //	routing.go           the operation that a dead letter belongs to
 //	deadletter.go        what a worker would do with a dead letter
 //	redrive.go           sending dead letters back, which never changes a record
+//	discard.go           which dead letters may be deleted, and deleting them
 package triage

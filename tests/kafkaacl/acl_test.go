@@ -36,7 +36,8 @@ const (
 	exitIncomplete = 3
 )
 
-// One refund passes through the retry topic and the dead-letter topic, and is paid after a redrive.
+// One refund passes through the retry topic and the dead-letter topic, and is paid after a redrive. A request
+// that reuses its key is then discarded.
 func TestDocumentedACLsAreSufficient(t *testing.T) {
 	s := newFixture(t)
 	s.startWorker()
@@ -61,6 +62,9 @@ func TestDocumentedACLsAreSufficient(t *testing.T) {
 	s.providerIsUp.Store(true)
 	s.run("operator", "redrive --yes", 0, "redriven to "+s.topic+": 1")
 	s.await("the refund is paid", func() bool { return s.payments.Load() > 0 })
+	s.run("operator", "send order-1 {\"changed\":true}", 0)
+	s.await("the reused key is dead-lettered", func() bool { return strings.Contains(s.log.String(), "key_reuse") })
+	s.run("operator", "discard order-1 --force --yes", 0, "discarded: 1")
 	s.run("operator", "dead-letters", 0, "no dead letters found")
 	basetest.WantEqual(t, "payments", s.payments.Load(), 1)
 	wantAbsent(t, s.log.String(), "AUTHORIZATION", "DESCRIBE_CONFIGS")

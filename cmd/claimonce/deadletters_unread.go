@@ -42,6 +42,8 @@ func hasMissedDeadLetters(filter triage.DeadLetterFilter, batch *triage.DeadLett
 	switch {
 	case batch.Unread == 0, len(batch.DeadLetters) >= filter.Limit:
 		return false
+	case len(filter.MessageIDs) > 0:
+		return len(batch.DeadLetters) < len(filter.MessageIDs)
 	case len(filter.Keys) > 0:
 		return filter.IsKeyMissing(batch)
 	case batch.FIFO: // Messages held by this batch block the rest of their FIFO groups, so unread ones are expected.
@@ -66,7 +68,7 @@ func (a *app) reportUnread(filter triage.DeadLetterFilter, batch *triage.DeadLet
 	}
 	if batch.Unidentified > 0 && len(batch.DeadLetters) < filter.Limit && filter.IsKeyMissing(batch) {
 		return rejectedErrorf("a key was not found, but SQS moved dead letters that don't show their key or tenant "+
-			"(%d); to find the one to redrive, poll the Dead letters page of this console and read their bodies:\n  %s",
+			"(%d); to find the right one, poll the Dead letters page of this console and read their bodies:\n  %s",
 			batch.Unidentified, consoleCommand)
 	}
 	if batch.Unread > 0 {
