@@ -22,7 +22,7 @@
 //	lookup.go            whether a lookup function will resolve a record first
 //	latency.go           how long to wait before trusting a search at the provider
 //	rejectedstep.go      advice for a handler that misused a step
-//	rejectedsuccess.go   advice for a handler that reported success but skipped a step
+//	rejectedsuccess.go   advice for a handler that reported success but skipped a step or called Rollback
 //	routing.go           the operation that a dead letter belongs to
 //	deadletter.go        what a worker would do with a dead letter
 //	redrive.go           sending dead letters back, which never changes a record
