@@ -116,6 +116,7 @@ func TestContradictoryLoginFlagsAreRejected(t *testing.T) {
 			for flags, want := range map[string]string{
 				"--tls-cert ann.pem":                           "needs both",
 				"--brokers ann:secret@localhost:1":             "cannot include a user or password",
+				"--brokers SASL_SSL://localhost:1":             "with a scheme",
 				"--tls-key ann.key":                            "needs both",
 				"--tls-cert none --tls-key none":               "--tls-cert and --tls-key: open none",
 				"--tls-ca none":                                "--tls-ca: open none",

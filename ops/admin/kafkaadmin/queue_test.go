@@ -10,11 +10,13 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-func TestBrokerWithAPasswordIsRejectedWithoutQuotingIt(t *testing.T) {
+func TestMalformedBrokerIsRejectedWithoutQuotingIt(t *testing.T) {
 	t.Parallel()
-	cfg := kafka.Config{Brokers: []string{"ann:secret@localhost:1"}, DeadLetter: "dead"}
-	_, err := kafkaadmin.Queue{Topic: "work", Config: cfg}.Depth(t.Context())
-	if !errors.Is(err, queue.ErrMisconfigured) || strings.Contains(err.Error(), "secret") {
-		t.Errorf("got %v, want ErrMisconfigured without the password", err)
+	for _, address := range []string{"ann:secret@localhost:1", "SASL_SSL://localhost:1"} {
+		cfg := kafka.Config{Brokers: []string{address}, DeadLetter: "dead"}
+		_, err := kafkaadmin.Queue{Topic: "work", Config: cfg}.Depth(t.Context())
+		if !errors.Is(err, queue.ErrMisconfigured) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("got %v, want ErrMisconfigured without the password", err)
+		}
 	}
 }
