@@ -148,7 +148,7 @@ func errorAdvice(err error) string {
 	text := err.Error()
 	if strings.Contains(text, "failed to retrieve credentials") ||
 		strings.Contains(text, "get identity") || strings.Contains(text, "get credentials") {
-		return "no credentials: set AWS_PROFILE or sign in as you would for the AWS CLI"
+		return "no credentials: " + awsclient.MissingCredentialsAdvice
 	}
 	return ""
 }

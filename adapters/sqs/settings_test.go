@@ -354,7 +354,7 @@ func TestCheckReportsMissingCredentials(t *testing.T) {
 			})
 		})
 		s := h.open(adapter.Config{})
-		wantError(t, s.Check(t.Context()), true, "no credentials", "AWS_PROFILE")
+		wantError(t, s.Check(t.Context()), true, "no credentials", "AWS_PROFILE", "IAM role")
 		_, err := s.Receive(t.Context(), 1)
 		wantError(t, err, true, "no credentials", "AWS_PROFILE")
 	})
