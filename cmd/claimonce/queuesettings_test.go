@@ -31,6 +31,15 @@ func TestToolsWorkIfTheVisibilityTimeoutIsZero(t *testing.T) {
 	})
 }
 
+func TestDoctorCountsDeadLettersThatAConsoleHolds(t *testing.T) {
+	withQueueSetting(t, "VisibilityTimeout", "60", func(t *testing.T, h *harness) {
+		h.console("--decide "+onSQS, func(b consoletest.BrowserPage) {
+			b.Get("deadletters").Submit("Poll for messages").WantHTML("order-1")
+			wantTexts(t, h.exec("doctor "+onSQS, exitOK), "about 1 dead letters")
+		})
+	})
+}
+
 func TestToolsReportDelayedMessages(t *testing.T) {
 	withQueueSetting(t, "DelaySeconds", "900", func(t *testing.T, h *harness) {
 		wantTexts(t, h.exec("doctor "+onSQS, exitOK), "about 1 dead letters")
