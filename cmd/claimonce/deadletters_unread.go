@@ -42,8 +42,6 @@ func hasMissedDeadLetters(filter triage.DeadLetterFilter, batch *triage.DeadLett
 	switch {
 	case batch.Unread == 0, len(batch.DeadLetters) >= filter.Limit:
 		return false
-	case len(filter.MessageIDs) > 0:
-		return len(batch.DeadLetters) < len(filter.MessageIDs)
 	case len(filter.Keys) > 0:
 		return filter.IsKeyMissing(batch)
 	case batch.FIFO: // Messages held by this batch block the rest of their FIFO groups, so unread ones are expected.
