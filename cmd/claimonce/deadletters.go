@@ -32,14 +32,14 @@ type deadLetterFlags struct {
 	confirm *confirmFlags
 }
 
-func (r *deadLetterFlags) validate() error {
+func (f *deadLetterFlags) validate() error {
 	switch {
-	case r.Limit < 1 || r.Limit > 100_000:
-		return usageErrorf("--limit is %d; it must be between 1 and 100,000", r.Limit)
-	case r.IdleTimeout < time.Second:
+	case f.Limit < 1 || f.Limit > 100_000:
+		return usageErrorf("--limit is %d; it must be between 1 and 100,000", f.Limit)
+	case f.IdleTimeout < time.Second:
 		return usageErrorf("--idle must be at least 1s")
 	}
-	for _, reason := range r.Reasons {
+	for _, reason := range f.Reasons {
 		if known := dlqmeta.Reasons(); !slices.Contains(known, reason) {
 			return usageErrorf("--only is %q; valid values are %s", reason, strings.Join(known, ", "))
 		}
