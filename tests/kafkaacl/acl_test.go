@@ -42,8 +42,8 @@ func TestDocumentedACLsAreSufficient(t *testing.T) {
 	s := newFixture(t)
 	s.startWorker()
 	s.run("operator", "send order-1 {}", 0)
-	s.awaitRecord(s.retries)
-	s.awaitRecord(s.deadLetters)
+	s.awaitRecords(s.retries, 1)
+	s.awaitRecords(s.deadLetters, 1)
 
 	for user, flags := range map[string]string{"worker": " --as-worker --sample", "viewer": "", "operator": ""} {
 		out := s.run(user, "doctor --group "+s.group+flags, 0, "the topic "+s.deadLetters, "the group "+s.group)
@@ -63,7 +63,7 @@ func TestDocumentedACLsAreSufficient(t *testing.T) {
 	s.run("operator", "redrive --yes", 0, "redriven to "+s.topic+": 1")
 	s.await("the refund is paid", func() bool { return s.payments.Load() > 0 })
 	s.run("operator", "send order-1 {\"changed\":true}", 0)
-	s.await("the reused key is dead-lettered", func() bool { return strings.Contains(s.log.String(), "key_reuse") })
+	s.awaitRecords(s.deadLetters, 2)
 	s.run("operator", "discard order-1 --force --yes", 0, "discarded: 1")
 	s.run("operator", "dead-letters", 0, "no dead letters found")
 	basetest.WantEqual(t, "payments", s.payments.Load(), 1)

@@ -137,11 +137,11 @@ func loginFlags(user string) []string {
 	}
 }
 
-func (c *cluster) awaitRecord(topic string) {
+func (c *cluster) awaitRecords(topic string, n int64) {
 	c.t.Helper()
-	c.await(topic+" has a record", func() bool {
+	c.await(topic+" has enough records", func() bool {
 		ends, _ := c.admin.ListEndOffsets(c.t.Context(), topic)
-		return ends[topic][0].Offset > 0
+		return ends[topic][0].Offset >= n
 	})
 }
 
