@@ -226,8 +226,8 @@ func TestRedriveFailsWhenCommitMetadataIsFull(t *testing.T) {
 		}
 		for range 2 {
 			if err := redrive(4); err == nil ||
-				!strings.Contains(err.Error(), "redrive the oldest dead letters first") {
-				t.Errorf("got %v, want advice to redrive the oldest dead letters first", err)
+				!strings.Contains(err.Error(), "redrive or discard the oldest dead letters first") {
+				t.Errorf("got %v, want advice to handle the oldest dead letters first", err)
 			}
 		}
 		err := redrive(1)
