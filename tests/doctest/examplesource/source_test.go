@@ -171,6 +171,20 @@ func TestRedrivenRefundIsPaidAndSendsItsReceipt(t *testing.T) {
 	})
 }
 
+// The worker needs both fields to dead-letter a message before the broker deletes it.
+func TestMessagesReportWhenTheyExpire(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, want := newRefundEnv(t), time.Now().Add(broker.Retention)
+		time.Sleep(time.Hour)
+		messages, err := examplesource.New(s.cfg).Receive(t.Context(), 1)
+		s.must(err)
+		if got := messages[0].EnqueuedAt.Add(messages[0].Retention); !got.Equal(want) {
+			t.Errorf("got expiry at %v, want %v", got, want)
+		}
+	})
+}
+
 // A dead-lettered duplicate of a paid refund is redriven after the refund's record has expired. Only the original send
 // time prevents a second payment.
 func TestRedriveWithoutOriginalSendTimePaysTwice(t *testing.T) {
