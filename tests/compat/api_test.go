@@ -51,9 +51,11 @@ var driverMethod = regexp.MustCompile(`^method \(\*?(Store|Source|Sender|SendFun
 var exceptedName = regexp.MustCompile(`^(dedupe/outbox: func Stage|store/memstore: method .* All` +
 	`|ops/telemetry: method .* WatchAudit|dedupe: method .* CompleteWith)\(`)
 
-// driverField matches the fields of promised types that only sources and stores need, and that no example uses.
+// driverField matches the fields of promised types that only sources and stores need.
 var driverField = regexp.MustCompile(`^type (Result struct, (Encoding|Size|Blob|BlobDigest)` +
-	`|Message struct, (PolledAt|SentAtSource|FingerprintBody|EnvelopeField|Hint|FailingSince|Reassigned)) `)
+	`|OutboxMessage struct, (Encoding|Size|Accepted)` +
+	`|Message struct, (PolledAt|SentAtSource|FingerprintBody|EnvelopeField|Hint|FailingSince|Revoked|Reassigned` +
+	`|Receipt)) `)
 
 func isPromised(folder, comment, name string) bool {
 	if part := promisedParts[folder]; part != nil && strings.Contains(comment, partPromised) {
