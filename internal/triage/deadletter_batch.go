@@ -1,0 +1,221 @@
+package triage
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// A redrive has three stages. ReceiveDeadLetters reads the dead-letter queue, and previews each message that matches a
+// filter. The operator confirms, and RedriveOne sends each one back to its queue. Close releases the rest.
+
+// A Redriver receives dead letters and sends them back. The fields are documented on admin.Redriver.
+type Redriver struct {
+	Name          string
+	DeadLetters   queue.Source
+	DestinationOf func(m *queue.Message) (string, error)
+	Count         func(ctx context.Context) (int64, error)
+	Send          func(ctx context.Context, m *queue.Message) error
+	HoldTime      time.Duration // the visibility timeout; 0 if messages are held until Close, as on Kafka
+	JoinTimeout   time.Duration // extra wait for the first message, for example to join a consumer group
+	FIFO          bool
+}
+
+// A DeadLetterBatch holds the dead letters returned by one call to [Client.ReceiveDeadLetters]. It is not safe for
+// concurrent use.
+//
+// Invariants:
+//   - A redrive or a discard never changes a record.
+//   - A redrive removes a dead letter only after its copy has been sent, so an error or a crash cannot lose a message.
+//   - No dead letter is sent or discarded before the audit trail has an entry for it.
+//   - No dead letter is sent if its record now allows a second side effect that the preview did not show.
+//   - No dead letter overtakes an earlier one in the same group whose redrive failed.
+type DeadLetterBatch struct {
+	DeadLetters []DeadLetter // oldest first; redrive them in this order
+	FilteredOut int          // how many dead letters were received but did not match the filter
+	// UnknownOperation counts the received dead letters whose record cannot be read because their operation is not
+	// known: the broker moved them itself, they have no Operation-Name attribute, and the filter has no default
+	// operation. It is unrelated to the dead-letter reason of the same name, which a worker sets if it has no route.
+	UnknownOperation int
+	Destination      string    // the name of the destination, or a list of names; see [DeadLetter].Destination
+	FIFO             bool      // on a FIFO queue, these dead letters may be blocking others in their groups
+	HeldUntil        time.Time // when the dead letters become visible to others again; zero means at Close
+
+	// Unread is the approximate number of dead letters that the poll did not receive. An empty receive does not prove
+	// that the queue is empty, because another tool may be holding its messages.
+	Unread   int64
+	CountErr error // the error from counting the queue; if set, Unread is unknown
+	// Unidentified counts the dead letters that were filtered out although they may have one of the filter's keys.
+	Unidentified int
+
+	client   *Client
+	redriver *Redriver
+	unsent   map[orderingKey]string // for each group, the id of the first dead letter whose redrive failed
+}
+
+const (
+	defaultReceiveLimit = 50
+	defaultIdleTimeout  = 5 * time.Second
+	receiveBatchSize    = 10 // the maximum that SQS returns per receive
+	callsAtOnce         = 100
+)
+
+// ReceiveDeadLetters receives dead letters and previews the redrive of those that match filter, at a cost of one read
+// each. The matches stay hidden from other consumers until you close the batch, which outlives ctx. The rest are
+// nacked, unless the redriver has no HoldTime. If ctx has a deadline, only half of the remaining time is spent
+// receiving, so that there is time left for the nacks even if the queue is long.
+func (c *Client) ReceiveDeadLetters(
+	ctx context.Context, redriver Redriver, filter DeadLetterFilter,
+) (*DeadLetterBatch, error) {
+	filter.Limit = cmp.Or(max(filter.Limit, 0), defaultReceiveLimit)
+	filter.IdleTimeout = cmp.Or(max(filter.IdleTimeout, 0), defaultIdleTimeout)
+	b := &DeadLetterBatch{Destination: redriver.Name, FIFO: redriver.FIFO, client: c, redriver: &redriver}
+	b.unsent = map[orderingKey]string{}
+	if redriver.HoldTime > 0 {
+		b.HeldUntil = time.Now().Add(redriver.HoldTime)
+	}
+	// Count first, so that dead letters that arrive after the poll are not reported as missed.
+	total, err := b.count(ctx)
+	b.CountErr = err
+	if err := b.receive(ctx, filter); err != nil {
+		return nil, errors.Join(err, b.Close(ctx))
+	}
+	if b.CountErr == nil && total > b.Received() {
+		b.Unread = total - b.Received()
+		b.Recount(ctx)
+	}
+	b.restoreMessageGroupOrder()
+	return b, nil
+}
+
+// Received returns the number of dead letters that the poll read, whether or not they match the filter.
+func (b *DeadLetterBatch) Received() int64 { return int64(len(b.DeadLetters) + b.FilteredOut) }
+
+// Recount counts the queue's messages again and lowers Unread if the count has dropped. On error, Unread is unchanged.
+// Call it only before the first redrive.
+func (b *DeadLetterBatch) Recount(ctx context.Context) {
+	if total, err := b.count(ctx); err == nil {
+		b.Unread = min(b.Unread, max(0, total-b.Received()))
+	}
+}
+
+func (b *DeadLetterBatch) count(ctx context.Context) (int64, error) {
+	if b.redriver.Count == nil {
+		return 0, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return b.redriver.Count(ctx)
+}
+
+// sortChunkSize limits how far sorting can move a Kafka dead letter. Each dead letter that is redriven out of offset
+// order must be listed in the offset commit, which has room for about this many entries.
+const sortChunkSize = 10_000
+
+// restoreMessageGroupOrder sorts the batch by send time. Dead letters can arrive in any order, but those of one message
+// group or Kafka key should go back in the order in which they were produced.
+//
+// A FIFO queue's batch is already in order. Sorting could break that, because SQS resets the send time when it moves
+// a message to a FIFO dead-letter queue.
+func (b *DeadLetterBatch) restoreMessageGroupOrder() {
+	if b.FIFO || len(b.DeadLetters) == 0 {
+		return
+	}
+	n := len(b.DeadLetters)
+	if b.redriver.HoldTime == 0 { // The source commits offsets, as Kafka does.
+		n = sortChunkSize
+	}
+	for chunk := range slices.Chunk(b.DeadLetters, n) {
+		slices.SortStableFunc(chunk, func(x, y DeadLetter) int { return x.Message.SentAt.Compare(y.Message.SentAt) })
+	}
+}
+
+func (b *DeadLetterBatch) receive(ctx context.Context, filter DeadLetterFilter) error {
+	r := b.redriver
+	var unmatched []*queue.Message // Non-matching messages stay hidden during the poll, or they would keep arriving.
+	seen := map[string]bool{}
+	deadline, hasDeadline := ctx.Deadline()
+	halfway := deadline.Add(-time.Until(deadline) / 2)
+	idleAt := time.Now().Add(r.JoinTimeout + filter.IdleTimeout)
+	for len(b.DeadLetters) < filter.Limit && time.Now().Before(idleAt) {
+		if hasDeadline && time.Now().After(halfway) {
+			break
+		}
+		receiveCtx, cancel := context.WithDeadline(ctx, idleAt)
+		messages, err := r.DeadLetters.Receive(receiveCtx, min(receiveBatchSize, filter.Limit-len(b.DeadLetters)))
+		if receiveCtx.Err() != nil {
+			err = context.Cause(ctx) // nil if the queue is merely idle
+		}
+		cancel()
+		if err != nil {
+			return err
+		}
+		for _, m := range messages {
+			if seen[m.ID] {
+				continue
+			}
+			switch selected, err := b.addIfSelected(ctx, filter, m); {
+			case err != nil:
+				return err
+			case !selected:
+				unmatched = append(unmatched, m)
+			}
+			seen[m.ID] = true
+			idleAt = time.Now().Add(filter.IdleTimeout)
+		}
+	}
+	if r.HoldTime > 0 { // Without a HoldTime, nacks are useless because the messages are held until Close.
+		nackAll(ctx, r, unmatched)
+	}
+	b.FilteredOut = len(unmatched)
+	for _, m := range unmatched {
+		if filter.mayHaveKey(m) {
+			b.Unidentified++
+		}
+	}
+	return nil
+}
+
+// addIfSelected previews a dead letter and adds it to the batch, if it matches the filter.
+// It does not read the record if the message alone rules out a match.
+func (b *DeadLetterBatch) addIfSelected(
+	ctx context.Context, filter DeadLetterFilter, m *queue.Message,
+) (selected bool, err error) {
+	matches := func(key dedupe.Key) bool { return filter.matches(key, m) }
+	locator := newDeadLetterRecordLocator(filter, m)
+	if locator.partialKey.Operation == "" && m.DeadLetterReason == "" && !hasOperationName(m) {
+		b.UnknownOperation++
+	}
+	if !matches(locator.partialKey) && !slices.ContainsFunc(locator.candidateKeys, matches) {
+		return false, nil
+	}
+	l, err := b.client.PreviewRedrive(ctx, filter, m)
+	if err != nil || !matches(l.Record.Key) { // If the message has no tenant, only its record can put it in scope.
+		return false, err
+	}
+	b.DeadLetters = append(b.DeadLetters, b.assignDestination(l))
+	return true, nil
+}
+
+// assignDestination sets the dead letter's destination. If there is none, the redrive is blocked regardless of the
+// record's state.
+func (b *DeadLetterBatch) assignDestination(l DeadLetter) DeadLetter {
+	dest, err := b.Destination, error(nil)
+	if b.redriver.DestinationOf != nil {
+		dest, err = b.redriver.DestinationOf(l.Message)
+	}
+	switch {
+	case err == nil:
+		l.Destination = dest
+		l.Precondition = describeRedrivePrecondition(l.Record, dest, b.client.engine().Now())
+	case l.Outcome != RedriveBlocked: // An already blocked dead letter keeps its more specific explanation.
+		l.Outcome = RedriveBlocked
+		l.Explanation = err.Error() + l.TrailingWarnings()
+	}
+	return l
+}
