@@ -56,6 +56,9 @@ func (a *app) enableAuditedWrites(ctx context.Context) (err error) {
 	if err == nil && a.callerIdentity != nil {
 		trail.caller, err = a.callerIdentity(ctx)
 	}
+	if ctx.Err() != nil {
+		return fmt.Errorf("interrupted before any change: %w", context.Cause(ctx))
+	}
 	if err != nil {
 		return fmt.Errorf("nothing was changed, because the audit trail cannot be opened: %w", err)
 	}

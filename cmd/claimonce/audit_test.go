@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -13,8 +14,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
@@ -141,4 +144,25 @@ func TestDecisionsDoNotExpire(t *testing.T) {
 			t.Errorf("got the entries %s after 401 days, want the decision", left)
 		}
 	})
+}
+
+func TestInterruptionSaysWhetherTheChangeWasMade(t *testing.T) {
+	for _, c := range []struct{ call, body, want string }{
+		{"DescribeTable", "audit", "interrupted before any change"},
+		{"BatchWriteItem", triage.OutcomeIntended, "interrupted before the change"},
+		{"PutItem", "", "interrupted during the change, which may have been made"},
+		{"BatchWriteItem", "terminated", "the decision was made, but the audit trail did not store its outcome"},
+	} {
+		withCLI(t, func(t *testing.T, h *harness) {
+			h.exec("table create --audit-table audit", exitOK)
+			stall := awstest.Delay(c.call, time.Hour, 0)
+			stall.Match = func(call awstest.Call) bool { return strings.Contains(string(call.Body), c.body) }
+			h.server.Inject(stall)
+			ctx, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(time.Second, cancel)
+			code, _, stderr := h.runIn(ctx, "terminate k -o refund --queued --audit-table audit --reason test --yes")
+			basetest.WantEqual(t, "exit code", code, exitInterrupted)
+			wantTexts(t, stderr, c.want)
+		})
+	}
 }

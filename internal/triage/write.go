@@ -55,6 +55,9 @@ func (c *Client) writeDecision(
 		o, _ := ev.(rules.OperatorOverride)
 		rec, err = ApplyOverride(ctx, engine.WrapOpaque[dedupe.Client](eng), rec, o)
 	}
+	if errors.Is(err, context.Canceled) {
+		err = fmt.Errorf("interrupted during the change, which may have been made, so inspect the record: %w", err)
+	}
 	return rec, cmp.Or(err, auditErr)
 }
 
