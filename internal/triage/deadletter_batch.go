@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
 )
 
 // A redrive has three stages. ReceiveDeadLetters reads the dead-letter queue, and previews each message that matches a
@@ -35,6 +37,7 @@ type Redriver struct {
 //   - No dead letter is sent or discarded before the audit trail has an entry for it.
 //   - No dead letter is sent if its record now allows a second side effect that the preview did not show.
 //   - No dead letter overtakes an earlier one in the same group whose redrive failed.
+//   - Every received message is extended until it is settled, and Close releases those that remain.
 type DeadLetterBatch struct {
 	DeadLetters []DeadLetter // oldest first; redrive them in this order
 	FilteredOut int          // how many dead letters were received but did not match the filter
@@ -55,14 +58,17 @@ type DeadLetterBatch struct {
 
 	client   *Client
 	redriver *Redriver
-	unsent   map[orderingKey]string // for each group, the id of the first dead letter whose redrive failed
+	received []*queue.Message // in order of arrival, including those that did not match
+
+	mu      sync.Mutex // guards HeldUntil and the fields below
+	settled map[*queue.Message]bool
+	unsent  map[orderingKey]string // for each group, the id of the first dead letter whose redrive failed
 }
 
 const (
 	defaultReceiveLimit = 50
 	defaultIdleTimeout  = 5 * time.Second
 	receiveBatchSize    = 10 // the maximum that SQS returns per receive
-	callsAtOnce         = 100
 )
 
 // ReceiveDeadLetters receives dead letters and previews the redrive of those that match filter, at a cost of one read
@@ -75,6 +81,7 @@ func (c *Client) ReceiveDeadLetters(
 	filter.Limit = cmp.Or(max(filter.Limit, 0), defaultReceiveLimit)
 	filter.IdleTimeout = cmp.Or(max(filter.IdleTimeout, 0), defaultIdleTimeout)
 	b := &DeadLetterBatch{Destination: redriver.Name, FIFO: redriver.FIFO, client: c, redriver: &redriver}
+	b.settled = map[*queue.Message]bool{}
 	b.unsent = map[orderingKey]string{}
 	if redriver.HoldTime > 0 {
 		b.HeldUntil = time.Now().Add(redriver.HoldTime)
@@ -82,9 +89,11 @@ func (c *Client) ReceiveDeadLetters(
 	// Count first, so that dead letters that arrive after the poll are not reported as missed.
 	total, err := b.count(ctx)
 	b.CountErr = err
-	if err := b.receive(ctx, filter); err != nil {
+	unmatched, err := b.receive(ctx, newDeadLetterMatcher(filter))
+	if err != nil {
 		return nil, errors.Join(err, b.Close(ctx))
 	}
+	b.release(ctx, unmatched, func() {})
 	if b.CountErr == nil && total > b.Received() {
 		b.Unread = total - b.Received()
 		b.Recount(ctx)
@@ -135,71 +144,94 @@ func (b *DeadLetterBatch) restoreMessageGroupOrder() {
 	}
 }
 
-func (b *DeadLetterBatch) receive(ctx context.Context, filter DeadLetterFilter) error {
-	r := b.redriver
-	var unmatched []*queue.Message // Non-matching messages stay hidden during the poll, or they would keep arriving.
+// receive fills the batch and returns the messages that did not match. They are still held, because they would keep
+// arriving if they were released during the poll.
+func (b *DeadLetterBatch) receive(
+	ctx context.Context, filter deadLetterMatcher,
+) (unmatched []*queue.Message, _ error) {
 	seen := map[string]bool{}
 	deadline, hasDeadline := ctx.Deadline()
 	halfway := deadline.Add(-time.Until(deadline) / 2)
-	idleAt := time.Now().Add(r.JoinTimeout + filter.IdleTimeout)
+	idleAt := time.Now().Add(b.redriver.JoinTimeout + filter.IdleTimeout)
 	for len(b.DeadLetters) < filter.Limit && time.Now().Before(idleAt) {
 		if hasDeadline && time.Now().After(halfway) {
 			break
 		}
-		receiveCtx, cancel := context.WithDeadline(ctx, idleAt)
-		messages, err := r.DeadLetters.Receive(receiveCtx, min(receiveBatchSize, filter.Limit-len(b.DeadLetters)))
-		if receiveCtx.Err() != nil {
-			err = context.Cause(ctx) // nil if the queue is merely idle
-		}
-		cancel()
+		messages, err := b.receiveUnseen(ctx, idleAt, filter.Limit-len(b.DeadLetters), seen)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		for _, m := range messages {
-			if seen[m.ID] {
-				continue
-			}
-			switch selected, err := b.addIfSelected(ctx, filter, m); {
-			case err != nil:
-				return err
-			case !selected:
-				unmatched = append(unmatched, m)
-			}
+		if len(messages) == 0 {
+			continue
+		}
+		b.received = append(b.received, messages...)
+		rest, err := b.addSelected(ctx, filter, messages)
+		if err != nil {
+			return nil, err
+		}
+		unmatched = append(unmatched, rest...)
+		b.extendVisibilityIfDue(ctx) // This can take longer than IdleTimeout, so it must precede the next line.
+		idleAt = time.Now().Add(filter.IdleTimeout)
+	}
+	return unmatched, nil
+}
+
+// receiveUnseen waits until idleAt for up to limit messages. It returns those whose ids are not in seen, and adds them.
+func (b *DeadLetterBatch) receiveUnseen(
+	ctx context.Context, idleAt time.Time, limit int, seen map[string]bool,
+) (unseen []*queue.Message, _ error) {
+	receiveCtx, cancel := context.WithDeadline(ctx, idleAt)
+	defer cancel()
+	messages, err := b.redriver.DeadLetters.Receive(receiveCtx, min(receiveBatchSize, limit))
+	if receiveCtx.Err() != nil {
+		err = context.Cause(ctx) // nil if the queue is merely idle
+	}
+	for _, m := range messages {
+		if !seen[m.ID] {
 			seen[m.ID] = true
-			idleAt = time.Now().Add(filter.IdleTimeout)
+			unseen = append(unseen, m)
 		}
 	}
-	if r.HoldTime > 0 { // Without a HoldTime, nacks are useless because the messages are held until Close.
-		nackAll(ctx, r, unmatched)
+	return unseen, err
+}
+
+// addSelected previews the messages concurrently, adds those that match the filter to the batch in order, and returns
+// the rest.
+func (b *DeadLetterBatch) addSelected(
+	ctx context.Context, filter deadLetterMatcher, messages []*queue.Message,
+) (unmatched []*queue.Message, _ error) {
+	preview := func(m *queue.Message) (DeadLetter, error) { return b.client.previewCandidate(ctx, filter, m) }
+	previews, err := mapConcurrently(ctx, RateAndProgressOptions{}, messages, preview)
+	if err != nil {
+		return nil, err
 	}
-	b.FilteredOut = len(unmatched)
-	for _, m := range unmatched {
+	for _, l := range previews {
+		m := l.Message
+		if l.LacksOperationName() && m.DeadLetterReason == "" && !hasOperationName(m) {
+			b.UnknownOperation++
+		}
+		if filter.matches(l.Record.Key, m) {
+			b.DeadLetters = append(b.DeadLetters, b.assignDestination(l))
+			continue
+		}
+		unmatched = append(unmatched, m)
+		b.FilteredOut++
 		if filter.mayHaveKey(m) {
 			b.Unidentified++
 		}
 	}
-	return nil
+	return unmatched, nil
 }
 
-// addIfSelected previews a dead letter and adds it to the batch, if it matches the filter.
-// It does not read the record if the message alone rules out a match.
-func (b *DeadLetterBatch) addIfSelected(
-	ctx context.Context, filter DeadLetterFilter, m *queue.Message,
-) (selected bool, err error) {
+// previewCandidate is like [Client.PreviewRedrive], but does not read the record if the message alone rules out a
+// match. If the message has no tenant, only its record can put it in scope.
+func (c *Client) previewCandidate(ctx context.Context, filter deadLetterMatcher, m *queue.Message) (DeadLetter, error) {
 	matches := func(key dedupe.Key) bool { return filter.matches(key, m) }
-	locator := newDeadLetterRecordLocator(filter, m)
-	if locator.partialKey.Operation == "" && m.DeadLetterReason == "" && !hasOperationName(m) {
-		b.UnknownOperation++
-	}
+	locator := newDeadLetterRecordLocator(filter.DeadLetterFilter, m)
 	if !matches(locator.partialKey) && !slices.ContainsFunc(locator.candidateKeys, matches) {
-		return false, nil
+		return DeadLetter{Message: m, Record: store.Record{Key: locator.partialKey}}, nil
 	}
-	l, err := b.client.PreviewRedrive(ctx, filter, m)
-	if err != nil || !matches(l.Record.Key) { // If the message has no tenant, only its record can put it in scope.
-		return false, err
-	}
-	b.DeadLetters = append(b.DeadLetters, b.assignDestination(l))
-	return true, nil
+	return c.PreviewRedrive(ctx, filter.DeadLetterFilter, m)
 }
 
 // assignDestination sets the dead letter's destination. If there is none, the redrive is blocked regardless of the

@@ -32,22 +32,87 @@ type DeadLetterFilter struct {
 	OnlyKnownTenants bool
 }
 
-func (f DeadLetterFilter) matches(key dedupe.Key, m *queue.Message) bool {
+// IsKeyMissing reports whether one of f.Keys selects none of the batch's dead letters.
+func (f DeadLetterFilter) IsKeyMissing(b *DeadLetterBatch) bool { return len(f.missingKeys(b)) > 0 }
+
+// MissingKeysAndIDs returns those of f.Keys and f.MessageIDs that select none of the batch's dead letters.
+func (f DeadLetterFilter) MissingKeysAndIDs(b *DeadLetterBatch) []string {
+	idOf := func(l DeadLetter) []string { return []string{l.Message.ID} }
+	return append(f.missingKeys(b), missingNames(b, f.MessageIDs, idOf)...)
+}
+
+func (f DeadLetterFilter) missingKeys(b *DeadLetterBatch) []string {
+	return missingNames(b, f.Keys, func(l DeadLetter) []string { return f.namesOf(l.Record.Key) })
+}
+
+// missingNames returns those of names that namesOf returns for none of the batch's dead letters.
+func missingNames(b *DeadLetterBatch, names []string, namesOf func(DeadLetter) []string) []string {
+	missing := newStringSet(names)
+	for _, l := range b.DeadLetters {
+		for _, name := range namesOf(l) {
+			delete(missing, name)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !missing[name] })
+}
+
+// namesOf returns the entries of f.Keys that would select key. If its operation is not known, the store id under any of
+// the filter's operations does.
+func (f DeadLetterFilter) namesOf(key dedupe.Key) (names []string) {
+	if _, err := store.ParseStoreID(key.ID); err != nil {
+		names = append(names, key.ID)
+	}
+	if key.Operation != "" {
+		return append(names, key.StoreID())
+	}
+	for _, operation := range f.Routing.Operations {
+		key.Operation = operation
+		if f.Scope.Contains(key) {
+			names = append(names, key.StoreID())
+		}
+	}
+	return names
+}
+
+type stringSet map[string]bool
+
+func newStringSet(items []string) stringSet {
+	set := make(stringSet, len(items))
+	for _, item := range items {
+		set[item] = true
+	}
+	return set
+}
+
+func (s stringSet) contains(item string) bool { return s[item] }
+
+// A deadLetterMatcher applies a filter. It keeps the keys and ids in sets, because an operator can name thousands.
+type deadLetterMatcher struct {
+	DeadLetterFilter
+
+	keySet, idSet stringSet
+}
+
+func newDeadLetterMatcher(f DeadLetterFilter) deadLetterMatcher {
+	return deadLetterMatcher{f, newStringSet(f.Keys), newStringSet(f.MessageIDs)}
+}
+
+// matches reports whether m, if it has this key, meets the conditions that don't depend on its record.
+func (f deadLetterMatcher) matches(key dedupe.Key, m *queue.Message) bool {
 	if key.Operation == "" {
 		return f.matchesUnknownOperation(key, m)
 	}
-	_, err := store.ParseStoreID(key.ID)
 	return f.Scope.Contains(key) && slices.Contains(f.Routing.Operations, key.Operation) &&
 		(len(f.Reasons) == 0 || slices.Contains(f.Reasons, m.DeadLetterReason)) &&
-		(len(f.MessageIDs) == 0 || slices.Contains(f.MessageIDs, m.ID)) &&
-		(len(f.Keys) == 0 || slices.Contains(f.Keys, key.StoreID()) || err != nil && slices.Contains(f.Keys, key.ID))
+		(len(f.idSet) == 0 || f.idSet.contains(m.ID)) &&
+		(len(f.keySet) == 0 || slices.ContainsFunc(f.namesOf(key), f.keySet.contains))
 }
 
 // matchesUnknownOperation reports whether a dead letter whose operation is not known would match under any of the
 // filter's operations. A dead letter whose Operation-Name is not in Routing most likely belongs to a different
 // operation, so it does not match. The exception is a name that the worker had no route for either, because otherwise
 // no filter would ever find that dead letter.
-func (f DeadLetterFilter) matchesUnknownOperation(key dedupe.Key, m *queue.Message) bool {
+func (f deadLetterMatcher) matchesUnknownOperation(key dedupe.Key, m *queue.Message) bool {
 	if f.OnlyKnownOperations || hasOperationName(m) && !lacksRoute(m) {
 		return false
 	}
@@ -57,28 +122,16 @@ func (f DeadLetterFilter) matchesUnknownOperation(key dedupe.Key, m *queue.Messa
 	})
 }
 
-// IsKeyMissing reports whether one of f.Keys selects none of the batch's dead letters.
-func (f DeadLetterFilter) IsKeyMissing(b *DeadLetterBatch) bool { return len(f.MissingKeys(b)) > 0 }
-
-// MissingKeys returns those of f.Keys that select none of the batch's dead letters.
-func (f DeadLetterFilter) MissingKeys(b *DeadLetterBatch) []string {
-	return slices.DeleteFunc(slices.Clone(f.Keys), func(key string) bool {
-		f.Keys = []string{key}
-		selected := func(l DeadLetter) bool { return f.matches(l.Record.Key, l.Message) }
-		return slices.ContainsFunc(b.DeadLetters, selected)
-	})
-}
-
 // mayHaveKey reports whether a dead letter that does not match could still have one of f.Keys. If SQS moved it, only
 // the worker can read a key or a tenant that is not in the default attributes.
-func (f DeadLetterFilter) mayHaveKey(m *queue.Message) bool {
+func (f deadLetterMatcher) mayHaveKey(m *queue.Message) bool {
 	if len(f.Keys) == 0 || !(DeadLetter{Message: m}).WasMovedBySQS() {
 		return false
 	}
-	key := newDeadLetterRecordLocator(f, m).partialKey
+	key := newDeadLetterRecordLocator(f.DeadLetterFilter, m).partialKey
 	key.Tenant = cmp.Or(key.Tenant, f.Scope.Tenant)
 	if key.ID == "" {
-		f.Keys = nil
+		f.keySet = nil
 	}
 	return f.matches(key, m)
 }
