@@ -12,16 +12,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/queueflags"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
-	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/triage"
-	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/store"
 )
 
-// This file holds the stages that the commands dead-letters, redrive and discard share: receiving the selected dead
-// letters, describing them in a preview, and applying an action to each once the operator has confirmed it.
+// This file holds what the commands dead-letters, redrive and discard do first: it checks the operator's selection and
+// receives the dead letters that match it.
 
 // deadLetterFlags holds the settings that redrive and discard share.
 type deadLetterFlags struct {
@@ -30,6 +26,12 @@ type deadLetterFlags struct {
 	actor   triage.Actor
 	rate    float64
 	confirm *confirmFlags
+}
+
+// addRateFlag adds --rate. It has the same default as import, because each dead letter also costs one audit entry.
+func (f *deadLetterFlags) addRateFlag(cmd *cobra.Command) {
+	numberVar(cmd.Flags(), &f.rate, "rate", defaultImportRate,
+		"handle at most this `number` of dead letters per second; 0 means no limit")
 }
 
 func (f *deadLetterFlags) validate() error {
@@ -77,7 +79,7 @@ func (a *app) addDeadLetterFlagsAndRun(
 		}
 		batch, err := a.client.ReceiveDeadLetters(ctx, triage.Redriver(*redriver), r.DeadLetterFilter)
 		if err != nil {
-			return err
+			return withOverloadAdvice(err, "raise its read capacity, or read fewer records with keys or --limit")
 		}
 		a.warnUnmatchedOperations(ctx, r.DeadLetterFilter, batch.DeadLetters)
 		if w.Queue != "" {
@@ -127,128 +129,4 @@ func (a *app) explainSelection(filter triage.DeadLetterFilter, batch *triage.Dea
 			"if the worker has no routes, "+
 			"add --default-operation with the worker's operation\n", batch.UnknownOperation)
 	}
-}
-
-// A deadLetterAction is what redrive or discard does after its preview.
-type deadLetterAction struct {
-	verb, participle string              // the command's name and its past participle
-	summary          string              // the label of the final count
-	deadLetters      []triage.DeadLetter // the part of the batch that the preview did not skip
-	apply            func(triage.DeadLetter) error
-}
-
-// confirmAndApply applies the action if the operator confirms it. A skipped dead letter is an error, unless the
-// operator asked only for a preview.
-func (a *app) confirmAndApply(
-	ctx context.Context, r *deadLetterFlags, batch *triage.DeadLetterBatch, action deadLetterAction,
-) error {
-	if len(action.deadLetters) > 0 {
-		ok, err := r.confirm.confirmed(ctx, a, fmt.Sprintf("%d to %s.", len(action.deadLetters), action.verb))
-		if ok {
-			err = a.applyToDeadLetters(ctx, r, batch, action)
-		} else if err == nil {
-			a.printRerunCommand("Nothing was changed. To "+action.verb+" them", a.confirmFlagName())
-		}
-		if err != nil {
-			return err
-		}
-	}
-	if r.confirm.previewOnly() {
-		return nil
-	}
-	return action.incompleteError(len(batch.DeadLetters) - len(action.deadLetters))
-}
-
-func (a *app) applyToDeadLetters(
-	ctx context.Context, r *deadLetterFlags, batch *triage.DeadLetterBatch, action deadLetterAction,
-) error {
-	if err := a.enableAuditedWrites(ctx); err != nil {
-		return err
-	}
-	done, rerun := 0, "run "+action.verb+" again"
-	defer func() { fmt.Fprintf(a.stderr, "%s: %d\n", action.summary, done) }()
-	for _, l := range action.deadLetters {
-		if err := throttle(ctx, r.rate); err != nil {
-			return err
-		}
-		err := action.apply(l)
-		if err == nil {
-			done++
-		}
-		switch id := sanitizeForTerminal(l.Message.ID); {
-		case errors.Is(err, queue.ErrNotHeld): // The message returned to the dead-letter queue before its turn.
-			a.warn(fmt.Errorf("message %s was not %s because this command no longer holds it: %s",
-				id, action.participle, rerun))
-		case errors.Is(err, store.ErrConflict):
-			a.warn(fmt.Errorf("message %s was not %s, because its record has changed: %s",
-				id, action.participle, rerun))
-		case triage.IsPerMessageError(err):
-			a.warn(fmt.Errorf("message %s stays in the dead-letter queue: %s", id, sanitizeForTerminal(err.Error())))
-		case err != nil:
-			return err
-		}
-	}
-	if done > 0 && batch.FIFO {
-		fmt.Fprintln(a.stderr, "the FIFO groups may have more dead letters:", rerun)
-	}
-	return action.incompleteError(len(action.deadLetters) - done)
-}
-
-func (action deadLetterAction) incompleteError(remaining int) error {
-	if remaining > 0 {
-		return rejectedErrorf("dead letters not %s, for the reasons above: %d", action.participle, remaining)
-	}
-	return nil
-}
-
-// deadLetterFactsJSON holds the fields of a dead letter's --json form that don't depend on the command.
-type deadLetterFactsJSON struct {
-	ID               string    `json:"id,omitempty"` // the record's id; empty if the key or operation is not known
-	KeyHash          string    `json:"key_hash,omitempty"`
-	Operation        string    `json:"operation,omitempty"`
-	MessageID        string    `json:"message_id"`
-	DeadLetterReason string    `json:"dead_letter_reason,omitempty"` // empty if the broker moved the message
-	MovedBySQS       bool      `json:"moved_by_sqs,omitempty"`
-	State            string    `json:"state"`
-	CompletedSteps   string    `json:"completed_steps,omitempty"` // set only if the operation has not completed
-	SentAt           time.Time `json:"sent_at,omitzero"`
-}
-
-func newDeadLetterFactsJSON(l triage.DeadLetter, now time.Time) deadLetterFactsJSON {
-	v := deadLetterFactsJSON{
-		MessageID: l.Message.ID, DeadLetterReason: l.Message.DeadLetterReason,
-		State: string(rules.StateOf(&l.Record, now)), CompletedSteps: triage.CompletedSteps(l.Record),
-		SentAt: l.Message.SentAt, MovedBySQS: l.WasMovedBySQS(),
-	}
-	v.Operation = l.Record.Key.Operation
-	if key := l.Record.Key; key.ID != "" && !l.LacksOperationName() {
-		v.ID = key.StoreID()
-		v.KeyHash = key.Hash()
-	}
-	if l.RecordUnreadable {
-		v.State = "unreadable"
-	}
-	return v
-}
-
-// deadLetterCells returns the cells of a preview's columns from TENANT to STATE.
-func deadLetterCells(l triage.DeadLetter, now time.Time) []string {
-	v := newDeadLetterFactsJSON(l, now)
-	if l.Record.State != store.StateAbsent {
-		v.State = withCompletedSteps(triage.StateName(dedupe.State(v.State)), l.Record)
-	} else if !l.RecordUnreadable {
-		v.State = "-"
-	}
-	tenant, operation, key := keyTableCells(l.Record.Key)
-	if l.TenantGuessed {
-		tenant, v.State = tenant+"?", v.State+"?"
-	}
-	if v.Operation == "" {
-		operation = "?"
-	}
-	reason := cmp.Or(v.DeadLetterReason, "-")
-	if v.MovedBySQS {
-		reason = "moved by SQS"
-	}
-	return []string{tenant, operation, key, formatAge(now, v.SentAt), reason, v.State}
 }

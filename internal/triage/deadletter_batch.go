@@ -29,7 +29,7 @@ type Redriver struct {
 }
 
 // A DeadLetterBatch holds the dead letters returned by one call to [Client.ReceiveDeadLetters]. It is not safe for
-// concurrent use.
+// concurrent use, except through [DeadLetterBatch.ForEach].
 //
 // Invariants:
 //   - A redrive or a discard never changes a record.
@@ -39,7 +39,7 @@ type Redriver struct {
 //   - No dead letter overtakes an earlier one in the same group whose redrive failed.
 //   - Every received message is extended until it is settled, and Close releases those that remain.
 type DeadLetterBatch struct {
-	DeadLetters []DeadLetter // oldest first; redrive them in this order
+	DeadLetters []DeadLetter // oldest first; redrive them in this order, or with ForEach
 	FilteredOut int          // how many dead letters were received but did not match the filter
 	// UnknownOperation counts the received dead letters whose record cannot be read because their operation is not
 	// known: the broker moved them itself, they have no Operation-Name attribute, and the filter has no default

@@ -28,6 +28,7 @@
 //	deadletter_filter.go  which dead letters an operator has selected
 //	deadletter_batch.go   receiving the selected dead letters
 //	deadletter_hold.go    keeping them hidden, and releasing them
+//	deadletter_apply.go   the order, rate and concurrency of a redrive or a discard
 //	redrive.go            sending dead letters back, which never changes a record
 //	discard.go            which dead letters may be deleted, and deleting them
 package triage
