@@ -51,13 +51,15 @@ func (a *app) applyToDeadLetters(
 	if err := a.enableAuditedWrites(ctx); err != nil {
 		return err
 	}
-	var mu sync.Mutex // guards done and stderr
+	var mu sync.Mutex // guards done, the progress meter and stderr
 	done := 0
 	defer func() { fmt.Fprintf(a.stderr, "%s: %d\n", action.summary, done) }()
+	advance, finish := a.client.Progress("dead letters handled", int64(len(action.deadLetters)))
 	err := batch.ForEach(ctx, action.deadLetters, r.rate, func(ctx context.Context, l triage.DeadLetter) error {
 		err := action.apply(ctx, l)
 		mu.Lock()
 		defer mu.Unlock()
+		advance(1)
 		if err == nil {
 			done++
 			return nil
@@ -66,9 +68,11 @@ func (a *app) applyToDeadLetters(
 		if warning == nil {
 			return err
 		}
+		finish() // The warning needs a line of its own.
 		a.warn(warning)
 		return nil
 	})
+	finish()
 	if err != nil {
 		return withOverloadAdvice(err, action.rerunAdvice()+" with a lower --rate, such as a third of its write units")
 	}

@@ -89,7 +89,9 @@ func (c *Client) ReceiveDeadLetters(
 	// Count first, so that dead letters that arrive after the poll are not reported as missed.
 	total, err := b.count(ctx)
 	b.CountErr = err
-	unmatched, err := b.receive(ctx, newDeadLetterMatcher(filter))
+	advance, finish := c.startProgress(ProgressDeadLettersRead, min(total, int64(filter.Limit)))
+	unmatched, err := b.receive(ctx, newDeadLetterMatcher(filter), advance)
+	finish()
 	if err != nil {
 		return nil, errors.Join(err, b.Close(ctx))
 	}
@@ -147,7 +149,7 @@ func (b *DeadLetterBatch) restoreMessageGroupOrder() {
 // receive fills the batch and returns the messages that did not match. They are still held, because they would keep
 // arriving if they were released during the poll.
 func (b *DeadLetterBatch) receive(
-	ctx context.Context, filter deadLetterMatcher,
+	ctx context.Context, filter deadLetterMatcher, advance func(n int),
 ) (unmatched []*queue.Message, _ error) {
 	seen := map[string]bool{}
 	deadline, hasDeadline := ctx.Deadline()
@@ -170,6 +172,7 @@ func (b *DeadLetterBatch) receive(
 			return nil, err
 		}
 		unmatched = append(unmatched, rest...)
+		advance(len(messages))
 		b.extendVisibilityIfDue(ctx) // This can take longer than IdleTimeout, so it must precede the next line.
 		idleAt = time.Now().Add(filter.IdleTimeout)
 	}

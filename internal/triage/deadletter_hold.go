@@ -74,9 +74,11 @@ func (b *DeadLetterBatch) release(ctx context.Context, messages []*queue.Message
 		}
 		return err
 	}
+	advance, finish := b.client.startProgress(ProgressDeadLettersReleased, int64(len(messages)))
+	defer finish()
 	for _, round := range splitIntoRounds(messages, func(m *queue.Message) []string { return []string{m.Group} }) {
 		for chunk := range slices.Chunk(round, callsAtOnce) {
-			callConcurrently(ctx, chunk, nack)
+			advance(callConcurrently(ctx, chunk, nack))
 		}
 	}
 }

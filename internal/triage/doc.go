@@ -12,6 +12,7 @@
 //	bulk.go               one decision for many records
 //	import.go             records for keys that have none, as after a restore
 //	batch.go              the rate limit and concurrency of bulk decisions and imports
+//	progress.go           reporting the progress of long reads and releases
 //	client.go             loading one record, by its key or hash
 //	list.go               listing the records that need attention, and scans
 //	status.go             the names of a record's state, recovery and steps

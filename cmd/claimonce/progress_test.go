@@ -1,0 +1,59 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/queue/deadletter"
+)
+
+func TestSlowListsOfRecordsShowProgress(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		for i := range 35 {
+			h.seed(fmt.Sprint("order-", i), true, errReset)
+		}
+		h.server.Inject(awstest.Delay("GetItem", 2*time.Second, 0))
+		for _, line := range []string{"list", "terminate --exhausted -o refund --reason test"} {
+			_, _, stderr := h.run(line)
+			wantTexts(t, stderr, "30 records read so far, about 10s left")
+		}
+	})
+}
+
+func TestSlowRedriveShowsProgressAndExplainsTheWaitAfterAnInterruption(t *testing.T) {
+	onQueueTypes(t, func(t *testing.T, e *discardEnv) {
+		for i := range 120 {
+			e.addDeadLetter(fmt.Sprint("job-", i), deadletter.Exhausted, e.origin, "1")
+		}
+		e.server.Inject(awstest.Delay("ReceiveMessage", 6*time.Second, 0))
+		stderr := e.interruptAfter(200*time.Second, "redrive --yes --idle 10s --limit 120 --rate 0.1 "+e.flags)
+		wantTexts(t, stderr, "100 dead letters read so far", "dead letters handled so far", "releasing 108 dead")
+		e.wantNoneHidden()
+	}, "standard")
+}
+
+func (e *discardEnv) wantNoneHidden() {
+	e.t.Helper()
+	hidden := slices.DeleteFunc(e.server.Messages("refunds-dlq"), func(m awstest.Message) bool { return !m.InFlight })
+	basetest.WantEqual(e.t, "hidden dead letters", len(hidden), 0)
+}
+
+func TestShortStagesDoNotAddUpToALongSilence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var stderr strings.Builder
+		start := (&app{stderr: &stderr}).progressIfSlow(t.Context())
+		for i, seconds := range []time.Duration{58, 4, 10} { // The second stage is too short to be shown.
+			advance, finish := start(fmt.Sprint("in stage ", i), 2)
+			time.Sleep(seconds * time.Second)
+			advance(1)
+			finish()
+		}
+		basetest.WantEqual(t, "stderr", stderr.String(), "1 in stage 2 so far, about 10s left\n")
+	})
+}
