@@ -19,6 +19,9 @@ import (
 // This file holds what the commands dead-letters, redrive and discard do first: it checks the operator's selection and
 // receives the dead letters that match it.
 
+const limitHelp = `The command stops reading after --limit matches, and says so. That alone is not an error (exit code 0),
+but the exit code is 3 if a key or id that you named has not been found by then.`
+
 // deadLetterFlags holds the settings that redrive and discard share.
 type deadLetterFlags struct {
 	triage.DeadLetterFilter
@@ -114,14 +117,14 @@ func (a *app) explainSelection(filter triage.DeadLetterFilter, batch *triage.Dea
 		fmt.Fprintf(a.stderr, "dead letters not shown because their operation or tenant is different or unknown: %d\n",
 			batch.FilteredOut)
 	}
-	if batch.FilteredOut > 0 && batch.Unidentified == 0 && filter.IsKeyMissing(batch) {
+	if !filter.IsLimitReached(batch) && batch.FilteredOut > 0 && batch.Unidentified == 0 && filter.IsKeyMissing(batch) {
 		fmt.Fprintf(a.stderr, "a key matched nothing, but there are other dead letters (%d). A hash or another id "+
 			"does not work here: run dead-letters without keys or --tenant to list them.\n"+
 			"If one shows no key, as when its tenant is missing, read its message in a console "+
 			"with --decide and without --tenant.\n", batch.FilteredOut)
 	}
 	// Skipped messages count toward the limit, so a rerun with the same limit might see only the same messages.
-	if len(batch.DeadLetters) >= filter.Limit {
+	if filter.IsLimitReached(batch) {
 		fmt.Fprintf(a.stderr, "stopped at %d dead letters, and there may be more: raise --limit\n", filter.Limit)
 	}
 	if batch.UnknownOperation > 0 {

@@ -40,7 +40,7 @@ func (a *app) awaitSQSCount(ctx context.Context, filter triage.DeadLetterFilter,
 // hasMissedDeadLetters reports whether there are unread dead letters that the command should have received.
 func hasMissedDeadLetters(filter triage.DeadLetterFilter, batch *triage.DeadLetterBatch) bool {
 	switch {
-	case batch.Unread == 0, len(batch.DeadLetters) >= filter.Limit:
+	case batch.Unread == 0, filter.IsLimitReached(batch):
 		return false
 	case len(filter.Keys) > 0:
 		return filter.IsKeyMissing(batch)
@@ -64,7 +64,10 @@ func (a *app) reportUnread(filter triage.DeadLetterFilter, batch *triage.DeadLet
 	if hasMissedDeadLetters(filter, batch) {
 		return rejectedErrorf("some dead letters were not read (%s): %s", summary, adviceForUnread(batch))
 	}
-	if batch.Unidentified > 0 && len(batch.DeadLetters) < filter.Limit && filter.IsKeyMissing(batch) {
+	if missing := filter.MissingKeysAndIDs(batch); len(missing) > 0 && filter.IsLimitReached(batch) {
+		return rejectedErrorf("stopped before finding %d of the keys or ids (%s): raise --limit", len(missing), summary)
+	}
+	if batch.Unidentified > 0 && filter.IsKeyMissing(batch) {
 		return rejectedErrorf("a key was not found, but SQS moved dead letters that don't show their key or tenant "+
 			"(%d); to find the right one, poll the Dead letters page of this console and read their bodies:\n  %s",
 			batch.Unidentified, consoleCommand)

@@ -117,3 +117,22 @@ func TestUnresponsiveBrokerIsNotReportedAsEmptyTopic(t *testing.T) {
 		wantTexts(t, h.exec("dead-letters "+onKafka+"localhost:1", exitFailed), "could not be counted")
 	})
 }
+
+func TestReachingTheLimitFailsOnlyIfANamedDeadLetterWasNotFound(t *testing.T) {
+	onQueueTypes(t, func(t *testing.T, e *discardEnv) {
+		for _, id := range []string{"other", "a", "b"} {
+			e.addDeadLetter(id, deadletter.Exhausted, e.origin, "1")
+		}
+		listed := e.listed()
+		for line, code := range map[string]int{
+			"redrive": exitOK, "redrive a": exitOK, "redrive a b": exitRejected, "discard a b": exitRejected,
+			"discard --message-id " + listed[1].MessageID + "," + listed[2].MessageID: exitRejected,
+		} {
+			out := e.exec(line+" --limit 1 "+e.flags, code)
+			wantTexts(t, out, "raise --limit")
+			if strings.Contains(out, "matched nothing") || strings.Contains(out, "no dead letter was found") {
+				t.Errorf("%s: an unread dead letter was reported as absent:\n%s", line, out)
+			}
+		}
+	}, "standard", "Kafka")
+}

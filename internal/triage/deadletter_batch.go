@@ -155,7 +155,7 @@ func (b *DeadLetterBatch) receive(
 	deadline, hasDeadline := ctx.Deadline()
 	halfway := deadline.Add(-time.Until(deadline) / 2)
 	idleAt := time.Now().Add(b.redriver.JoinTimeout + filter.IdleTimeout)
-	for len(b.DeadLetters) < filter.Limit && time.Now().Before(idleAt) {
+	for !filter.IsLimitReached(b) && time.Now().Before(idleAt) {
 		if hasDeadline && time.Now().After(halfway) {
 			break
 		}

@@ -32,6 +32,11 @@ type DeadLetterFilter struct {
 	OnlyKnownTenants bool
 }
 
+// IsLimitReached reports whether the poll stopped at f.Limit, so that more dead letters may match.
+func (f DeadLetterFilter) IsLimitReached(b *DeadLetterBatch) bool {
+	return len(b.DeadLetters) >= f.Limit
+}
+
 // IsKeyMissing reports whether one of f.Keys selects none of the batch's dead letters.
 func (f DeadLetterFilter) IsKeyMissing(b *DeadLetterBatch) bool { return len(f.missingKeys(b)) > 0 }
 
