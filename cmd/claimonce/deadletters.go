@@ -37,6 +37,20 @@ func (f *deadLetterFlags) addRateFlag(cmd *cobra.Command) {
 		"handle at most this `number` of dead letters per second; 0 means no limit")
 }
 
+// setLastError handles --last-error. Both sides are sanitized, so that text copied from a preview matches an error that
+// has line breaks.
+func (f *deadLetterFlags) setLastError(text string) error {
+	switch {
+	case strings.TrimSpace(text) == "": // An unset shell variable must not select everything.
+		return errors.New("the text is empty; copy a part of the error from dead-letters")
+	case f.MatchLastError != nil:
+		return errors.New("the flag cannot be repeated; run the command once for each error")
+	}
+	text = sanitizeForTerminal(text)
+	f.MatchLastError = func(lastError string) bool { return strings.Contains(sanitizeForTerminal(lastError), text) }
+	return nil
+}
+
 func (f *deadLetterFlags) validate() error {
 	switch {
 	case f.Limit < 1 || f.Limit > 100_000:
@@ -63,6 +77,7 @@ func (a *app) addDeadLetterFlagsAndRun(
 		"only dead letters with these `reasons`, such as attempts_exhausted,outcome_unknown")
 	_ = cmd.RegisterFlagCompletionFunc("only",
 		cobra.FixedCompletions(dlqmeta.Reasons(), cobra.ShellCompDirectiveNoFileComp))
+	f.Func("last-error", "only dead letters whose last error contains this `text`", r.setLastError)
 	f.IntVar(&r.Limit, "limit", 1000, "handle at most this many dead letters")
 	f.DurationVar(&r.IdleTimeout, "idle", 5*time.Second, "stop receiving when no dead letter has arrived for this long")
 	cmd.PreRunE = func(cmd *cobra.Command, keys []string) error {
@@ -111,13 +126,22 @@ func (a *app) warnUnmatchedOperations(
 	}
 }
 
+// isNarrowed reports whether the operator selected dead letters by more than their operation and tenant.
+func isNarrowed(filter triage.DeadLetterFilter) bool {
+	return len(filter.Keys)+len(filter.Reasons)+len(filter.MessageIDs) > 0 || filter.MatchLastError != nil
+}
+
 // explainSelection prints why the preview may lack dead letters that the operator expects, or their records.
 func (a *app) explainSelection(filter triage.DeadLetterFilter, batch *triage.DeadLetterBatch) {
-	if batch.FilteredOut > 0 && len(filter.Keys)+len(filter.Reasons)+len(filter.MessageIDs) == 0 {
+	switch {
+	case batch.FilteredOut == 0:
+	case filter.MatchLastError != nil && len(batch.DeadLetters) == 0:
+		fmt.Fprintf(a.stderr, "the selection matched nothing, but there are other dead letters (%d). "+
+			"--last-error is case-sensitive: run dead-letters without it to see their errors.\n", batch.FilteredOut)
+	case !isNarrowed(filter):
 		fmt.Fprintf(a.stderr, "dead letters not shown because their operation or tenant is different or unknown: %d\n",
 			batch.FilteredOut)
-	}
-	if !filter.IsLimitReached(batch) && batch.FilteredOut > 0 && batch.Unidentified == 0 && filter.IsKeyMissing(batch) {
+	case !filter.IsLimitReached(batch) && batch.Unidentified == 0 && filter.IsKeyMissing(batch):
 		fmt.Fprintf(a.stderr, "a key matched nothing, but there are other dead letters (%d). A hash or another id "+
 			"does not work here: run dead-letters without keys or --tenant to list them.\n"+
 			"If one shows no key, as when its tenant is missing, read its message in a console "+

@@ -213,7 +213,7 @@ func (b *DeadLetterBatch) addSelected(
 		if l.LacksOperationName() && m.DeadLetterReason == "" && !hasOperationName(m) {
 			b.UnknownOperation++
 		}
-		if filter.matches(l.Record.Key, m) {
+		if filter.selects(l) {
 			b.DeadLetters = append(b.DeadLetters, b.assignDestination(l))
 			continue
 		}

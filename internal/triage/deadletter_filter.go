@@ -24,6 +24,9 @@ type DeadLetterFilter struct {
 	// store id matches only that record, so a producer cannot choose a key that impersonates another record.
 	Keys []string
 
+	// MatchLastError, if set, keeps only the dead letters that have a [DeadLetter.OwnLastError] that it accepts.
+	MatchLastError func(lastError string) bool
+
 	// OnlyKnownOperations excludes dead letters whose operation is not known. Set it if the operator is not allowed to
 	// see every operation.
 	OnlyKnownOperations bool
@@ -102,6 +105,16 @@ func newDeadLetterMatcher(f DeadLetterFilter) deadLetterMatcher {
 	return deadLetterMatcher{f, newStringSet(f.Keys), newStringSet(f.MessageIDs)}
 }
 
+// selects reports whether a previewed dead letter meets all of the filter's conditions.
+func (f deadLetterMatcher) selects(l DeadLetter) bool {
+	if f.MatchLastError != nil {
+		if text := l.OwnLastError(); text == "" || !f.MatchLastError(text) {
+			return false
+		}
+	}
+	return f.matches(l.Record.Key, l.Message)
+}
+
 // matches reports whether m, if it has this key, meets the conditions that don't depend on its record.
 func (f deadLetterMatcher) matches(key dedupe.Key, m *queue.Message) bool {
 	if key.Operation == "" {
@@ -128,9 +141,10 @@ func (f deadLetterMatcher) matchesUnknownOperation(key dedupe.Key, m *queue.Mess
 }
 
 // mayHaveKey reports whether a dead letter that does not match could still have one of f.Keys. If SQS moved it, only
-// the worker can read a key or a tenant that is not in the default attributes.
+// the worker can read a key or a tenant that is not in the default attributes. Such a dead letter has no known last
+// error, so MatchLastError rules it out whatever its key.
 func (f deadLetterMatcher) mayHaveKey(m *queue.Message) bool {
-	if len(f.Keys) == 0 || !(DeadLetter{Message: m}).WasMovedBySQS() {
+	if len(f.Keys) == 0 || f.MatchLastError != nil || !(DeadLetter{Message: m}).WasMovedBySQS() {
 		return false
 	}
 	key := newDeadLetterRecordLocator(f.DeadLetterFilter, m).partialKey

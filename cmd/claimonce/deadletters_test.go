@@ -1,0 +1,76 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/queue/deadletter"
+)
+
+func TestLastErrorRedrivesOneCauseAndDiscardsAnother(t *testing.T) {
+	onEachQueueType(t, func(t *testing.T, e *discardEnv) {
+		e.addDeadJobs(2, "fixed", "smtp:\nstatus 503")
+		e.addDeadJobs(2, "obsolete", "no such template")
+		e.addDeadJobs(1, "unrelated", "status 404")
+		discard := "discard --yes --save " + e.savePath + " " + e.flags
+		wantTexts(t, e.exec("redrive --yes --last-error STATUS "+e.flags, exitOK), "matched nothing")
+		e.exec(discard+" --force --last-error template unrelated-0", exitNotFound)
+		wantTexts(t, e.exec(discard+" --last-error template", exitRejected), "needs --force")
+		e.wantListed(5)
+
+		e.exec("redrive --yes --last-error smtp:~status "+e.flags, exitOK)
+		e.exec(discard+" --force --last-error template", exitOK)
+		e.wantListed(1)
+		e.change = func(c *consumer.Config) { c.Recovery = dedupe.AtLeastOnce() }
+		e.work(time.Minute)
+		basetest.WantEqual(t, "runs", fmt.Sprint(e.runs), "map[fixed-0:1 fixed-1:1]")
+	})
+}
+
+func TestLastErrorNeverSelectsAnotherRequestWithTheSameKey(t *testing.T) {
+	onQueueTypes(t, func(t *testing.T, e *discardEnv) {
+		e.addDeadJobs(1, "job", "timeout")
+		reasons := []string{
+			deadletter.KeyReuse, deadletter.MalformedBody, deadletter.OlderThanWindow, deadletter.OperationNameShared,
+			deadletter.UnknownFingerprintScheme,
+			"", // On Kafka, this means that another program wrote the dead letter.
+		}
+		for _, reason := range reasons {
+			e.addDeadLetter("job-0", reason, e.origin, "0")
+		}
+		wantTexts(t, e.exec("discard --last-error timeout --force --yes "+e.flags, exitOK), "discarded: 1\n")
+		e.wantListed(len(reasons))
+	}, "Kafka")
+}
+
+func TestLongPreviewEndsWithTotalsByCause(t *testing.T) {
+	onQueueTypes(t, func(t *testing.T, e *discardEnv) {
+		for cause, n := range map[string]int{"a": 1, "b": 2, "c": 2, "d": 3, "e": 4, "f": 8} {
+			e.addDeadJobs(n, cause, "error "+cause)
+		}
+		if out := e.exec("dead-letters "+e.flags, exitOK); strings.Contains(out, "COUNT") {
+			t.Errorf("got totals for a short preview:\n%s", out)
+		}
+		e.addDeadLetter("f-0", deadletter.KeyReuse, e.origin, "0")
+		for _, command := range []string{"dead-letters ", "discard --only attempts_exhausted,idempotency_key_reuse "} {
+			wantTexts(t, e.exec(command+e.flags, exitOK), `
+COUNT  REASON (--only)
+20     attempts_exhausted
+1      idempotency_key_reuse
+
+COUNT  LAST ERROR (--last-error)
+8      error f
+4      error e
+3      error d
+2      error b
+2      error c
+2      (all others)
+`)
+		}
+	}, "standard")
+}
