@@ -55,12 +55,24 @@ func (f *deadLetterFlags) validate() error {
 	switch {
 	case f.Limit < 1 || f.Limit > 100_000:
 		return usageErrorf("--limit is %d; it must be between 1 and 100,000", f.Limit)
+	case slices.Contains(f.Keys, ""):
+		return usageErrorf("a key is empty")
 	case f.IdleTimeout < time.Second:
 		return usageErrorf("--idle must be at least 1s")
 	}
 	for _, reason := range f.Reasons {
 		if known := dlqmeta.Reasons(); !slices.Contains(known, reason) {
 			return usageErrorf("--only is %q; valid values are %s", reason, strings.Join(known, ", "))
+		}
+	}
+	return nil
+}
+
+// rejectEmptyFlags keeps an unset shell variable from widening a selection or turning off a safeguard.
+func rejectEmptyFlags(cmd *cobra.Command, names ...string) error {
+	for _, name := range names {
+		if f := cmd.Flag(name); f.Changed && slices.Contains([]string{"", "[]"}, f.Value.String()) {
+			return usageErrorf("--%s is empty", name)
 		}
 	}
 	return nil
@@ -84,7 +96,7 @@ func (a *app) addDeadLetterFlagsAndRun(
 		r.Routing = w.OperationRouting
 		r.Scope = w.Scope()
 		r.Keys = keys
-		return cmp.Or(r.validate(), a.connectToWorkerBroker(cmd.Context(), w))
+		return cmp.Or(rejectEmptyFlags(cmd, "only"), r.validate(), a.connectToWorkerBroker(cmd.Context(), w))
 	}
 	cmd.RunE = a.withConnection(func(ctx context.Context, _ []string) error {
 		q, err := w.OpenQueue(ctx, a.logger())

@@ -74,3 +74,27 @@ COUNT  LAST ERROR (--last-error)
 		}
 	}, "standard")
 }
+
+func TestEmptyOrAmbiguousSelectionIsAUsageError(t *testing.T) {
+	onQueueTypes(t, func(t *testing.T, e *discardEnv) {
+		e.addDeadJobs(1, "job", "timed out")
+		for _, line := range e.bulkCommands() {
+			for _, selection := range [][]string{
+				{""}, {"--last-error", ""}, {"--last-error", " "}, {"--last-error", "other", "--last-error", "out"},
+			} {
+				code, _, _ := e.runArgs(t.Context(), append(strings.Fields(line), selection...))
+				basetest.WantEqual(t, fmt.Sprintf("%s %q", line, selection), code, exitUsage)
+			}
+		}
+		e.exec("redrive --only= --yes "+e.flags, exitUsage)
+		e.wantListed(1)
+	}, "standard")
+}
+
+func TestAllMissingFlagsAreReportedTogether(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		wantTexts(t, h.exec("dead-letters", exitUsage), "--operation", "--queue")
+		wantTexts(t, h.exec("redrive --topic refunds", exitUsage), "--operation", "--brokers", "--dead-letters")
+		wantTexts(t, h.exec("discard --queue refunds --force", exitUsage), "--operation", "--only", "--save")
+	})
+}
