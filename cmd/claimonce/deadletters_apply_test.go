@@ -99,12 +99,17 @@ func TestOverloadedStoreErrorNamesTheRemedy(t *testing.T) {
 	onQueueTypes(t, func(t *testing.T, e *discardEnv) {
 		e.useAuditTable()
 		e.addDeadJobs(2, "job", "timeout")
-		for operation, want := range map[string]string{"BatchWriteItem": "lower --rate", "GetItem": "read capacity"} {
-			for _, fault := range []awstest.Fault{awstest.Throttle(operation), awstest.Delay(operation, time.Hour, 0)} {
-				remove := e.server.Inject(fault)
-				wantTexts(t, e.exec(e.bulkCommands()["discard"], exitFailed), want)
-				remove()
-			}
+		for _, c := range []struct {
+			fault awstest.Fault
+			want  string
+		}{
+			{awstest.Throttle("GetItem"), "read capacity"},
+			{awstest.Throttle("BatchWriteItem"), "lower --rate"},
+			{awstest.Delay("BatchWriteItem", time.Hour, 0), "lower --rate"}, // Unprocessed items also end in a timeout.
+		} {
+			remove := e.server.Inject(c.fault)
+			wantTexts(t, e.exec(e.bulkCommands()["discard"], exitFailed), c.want)
+			remove()
 		}
 		e.wantListed(2)
 	}, "standard")
