@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -14,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/localstack/awstest"
@@ -158,11 +156,8 @@ func TestInterruptionSaysWhetherTheChangeWasMade(t *testing.T) {
 			stall := awstest.Delay(c.call, time.Hour, 0)
 			stall.Match = func(call awstest.Call) bool { return strings.Contains(string(call.Body), c.body) }
 			h.server.Inject(stall)
-			ctx, cancel := context.WithCancel(t.Context())
-			time.AfterFunc(time.Second, cancel)
-			code, _, stderr := h.runIn(ctx, "terminate k -o refund --queued --audit-table audit --reason test --yes")
-			basetest.WantEqual(t, "exit code", code, exitInterrupted)
-			wantTexts(t, stderr, c.want)
+			const line = "terminate k -o refund --queued --audit-table audit --reason test --yes"
+			wantTexts(t, h.interruptAfter(time.Second, line), c.want)
 		})
 	}
 }

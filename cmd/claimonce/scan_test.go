@@ -97,8 +97,9 @@ func (h *harness) growTable(records int64) {
 // interruptAfter runs a command, interrupts it after d, and returns its standard error.
 func (h *harness) interruptAfter(d time.Duration, line string) string {
 	h.t.Helper()
-	ctx, cancel := context.WithTimeout(h.t.Context(), d)
+	ctx, cancel := context.WithCancel(h.t.Context()) // Unlike Ctrl-C, a deadline would let the command plan ahead.
 	defer cancel()
+	time.AfterFunc(d, cancel)
 	code, _, stderr := h.runIn(ctx, line)
 	if code != exitInterrupted {
 		h.t.Fatalf("claimonce %s: exit %d, want an interruption\n%s", line, code, stderr)
