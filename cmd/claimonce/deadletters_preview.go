@@ -2,10 +2,6 @@ package main
 
 import (
 	"cmp"
-	"fmt"
-	"maps"
-	"slices"
-	"strconv"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -69,44 +65,4 @@ func reasonCell(l triage.DeadLetter) string {
 		return "moved by SQS"
 	}
 	return cmp.Or(l.Message.DeadLetterReason, "-")
-}
-
-// printTotals summarizes a preview that is too long to read, by the values that --only and --last-error select.
-func (a *app) printTotals(deadLetters []triage.DeadLetter) {
-	const longPreview = 20
-	if len(deadLetters) <= longPreview {
-		return
-	}
-	a.printMostCommon("REASON (--only)", deadLetters, reasonCell)
-	a.printMostCommon("LAST ERROR (--last-error)", deadLetters, triage.DeadLetter.OwnLastError)
-}
-
-// printMostCommon prints how many dead letters have each of the most common values, and one count for the rest,
-// including those whose value is empty.
-func (a *app) printMostCommon(heading string, deadLetters []triage.DeadLetter, valueOf func(triage.DeadLetter) string) {
-	const maxValues = 5
-	counts := map[string]int{}
-	for _, l := range deadLetters {
-		if value := valueOf(l); value != "" {
-			counts[value]++
-		}
-	}
-	if len(counts) == 0 {
-		return
-	}
-	values := slices.SortedFunc(maps.Keys(counts), func(x, y string) int {
-		return cmp.Or(cmp.Compare(counts[y], counts[x]), cmp.Compare(x, y))
-	})
-	fmt.Fprintln(a.stdout)
-	printColumns(a.stdout, func(line func(...string)) {
-		line("COUNT", heading)
-		rest := len(deadLetters)
-		for _, value := range values[:min(len(values), maxValues)] {
-			line(strconv.Itoa(counts[value]), value)
-			rest -= counts[value]
-		}
-		if rest > 0 {
-			line(strconv.Itoa(rest), "(all others)")
-		}
-	})
 }

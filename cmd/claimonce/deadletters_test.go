@@ -48,33 +48,6 @@ func TestLastErrorNeverSelectsAnotherRequestWithTheSameKey(t *testing.T) {
 	}, "Kafka")
 }
 
-func TestLongPreviewEndsWithTotalsByCause(t *testing.T) {
-	onQueueTypes(t, func(t *testing.T, e *discardEnv) {
-		for cause, n := range map[string]int{"a": 1, "b": 2, "c": 2, "d": 3, "e": 4, "f": 8} {
-			e.addDeadJobs(n, cause, "error "+cause)
-		}
-		if out := e.exec("dead-letters "+e.flags, exitOK); strings.Contains(out, "COUNT") {
-			t.Errorf("got totals for a short preview:\n%s", out)
-		}
-		e.addDeadLetter("f-0", deadletter.KeyReuse, e.origin, "0")
-		for _, command := range []string{"dead-letters ", "discard --only attempts_exhausted,idempotency_key_reuse "} {
-			wantTexts(t, e.exec(command+e.flags, exitOK), `
-COUNT  REASON (--only)
-20     attempts_exhausted
-1      idempotency_key_reuse
-
-COUNT  LAST ERROR (--last-error)
-8      error f
-4      error e
-3      error d
-2      error b
-2      error c
-2      (all others)
-`)
-		}
-	}, "standard")
-}
-
 func TestEmptyOrAmbiguousSelectionIsAUsageError(t *testing.T) {
 	onQueueTypes(t, func(t *testing.T, e *discardEnv) {
 		e.addDeadJobs(1, "job", "timed out")

@@ -1,0 +1,57 @@
+package main
+
+import (
+	"fmt"
+	"maps"
+	"strings"
+	"testing"
+
+	"github.com/claimonce/claimonce/queue/deadletter"
+)
+
+func TestLongPreviewEndsWithTotalsByCause(t *testing.T) {
+	onQueueTypes(t, func(t *testing.T, e *discardEnv) {
+		for cause, n := range map[string]int{"a": 1, "b": 2, "c": 2, "d": 3, "e": 4, "f": 8} {
+			e.addDeadJobs(n, cause, "error "+cause)
+		}
+		if out := e.exec("dead-letters "+e.flags, exitOK); strings.Contains(out, "COUNT") {
+			t.Errorf("got totals for a short preview:\n%s", out)
+		}
+		e.addDeadLetter("f-0", deadletter.KeyReuse, e.origin, "0")
+		for _, command := range []string{"dead-letters ", "discard --only attempts_exhausted,idempotency_key_reuse "} {
+			wantTexts(t, e.exec(command+e.flags, exitOK), `
+COUNT  REASON (select with --only)
+20     attempts_exhausted
+1      idempotency_key_reuse
+
+COUNT  LAST ERROR (select with --last-error and any part that has no …)
+8      error f
+4      error e
+3      error d
+2      error b
+2      error c
+2      (all others)
+`)
+		}
+	}, "standard")
+}
+
+func TestErrorsThatDifferOnlyInIDsAreCountedTogether(t *testing.T) {
+	t.Parallel()
+	texts := []string{"tax 7001: status 429 for 7001", "tax 7002: status 429 for 7002", "font 9000 is missing"}
+	for i := range 20 {
+		texts = append(texts,
+			fmt.Sprintf("POST /v3/invoices/inv-%d: status %d", i, 500+i%2),
+			fmt.Sprintf("load %c@example.com: no rows", 'a'+i))
+	}
+	want := map[string]int{
+		"POST /v3/invoices/…: status 500": 10,
+		"POST /v3/invoices/…: status 501": 10,
+		"load …: no rows":                 20,
+		"tax …: status 429 for …":         2,
+		"font 9000 is missing":            1,
+	}
+	if got := countSimilarErrors(texts); !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
