@@ -148,8 +148,8 @@ func (a *app) explainSelection(filter triage.DeadLetterFilter, batch *triage.Dea
 	switch {
 	case batch.FilteredOut == 0:
 	case filter.MatchLastError != nil && len(batch.DeadLetters) == 0:
-		fmt.Fprintf(a.stderr, "the selection matched nothing, but there are other dead letters (%d). "+
-			"--last-error is case-sensitive: run dead-letters without it to see their errors.\n", batch.FilteredOut)
+		fmt.Fprintf(a.stderr, "the selection matched nothing, but there are other dead letters (%d). List them "+
+			"without --last-error,\nand see claimonce redrive --help for what that flag matches.\n", batch.FilteredOut)
 	case !isNarrowed(filter):
 		fmt.Fprintf(a.stderr, "dead letters not shown because their operation or tenant is different or unknown: %d\n",
 			batch.FilteredOut)

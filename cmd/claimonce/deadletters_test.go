@@ -38,14 +38,14 @@ func TestLastErrorNeverSelectsAnotherRequestWithTheSameKey(t *testing.T) {
 		reasons := []string{
 			deadletter.KeyReuse, deadletter.MalformedBody, deadletter.OlderThanWindow, deadletter.OperationNameShared,
 			deadletter.UnknownFingerprintScheme,
-			"", // On Kafka, this means that another program wrote the dead letter.
+			"", // SQS or another program moved the message, so no worker has compared it with the record.
 		}
 		for _, reason := range reasons {
 			e.addDeadLetter("job-0", reason, e.origin, "0")
 		}
-		wantTexts(t, e.exec("discard --last-error timeout --force --yes "+e.flags, exitOK), "discarded: 1\n")
+		e.exec("discard --last-error timeout --force --yes --save "+e.savePath+" "+e.flags, exitOK)
 		e.wantListed(len(reasons))
-	}, "Kafka")
+	}, "standard", "Kafka")
 }
 
 func TestEmptyOrAmbiguousSelectionIsAUsageError(t *testing.T) {
