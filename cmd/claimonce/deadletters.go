@@ -109,7 +109,7 @@ func (a *app) addDeadLetterFlagsAndRun(
 		}
 		batch, err := a.client.ReceiveDeadLetters(ctx, triage.Redriver(*redriver), r.DeadLetterFilter)
 		if err != nil {
-			return withOverloadAdvice(err, "raise its read capacity, or read fewer records with keys or --limit")
+			return withOverloadAdvice(err, "raise the table's read capacity, or name only a few keys")
 		}
 		a.warnUnmatchedOperations(ctx, r.DeadLetterFilter, batch.DeadLetters)
 		if w.Queue != "" {

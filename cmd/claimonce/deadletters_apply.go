@@ -74,7 +74,8 @@ func (a *app) applyToDeadLetters(
 	})
 	finish()
 	if err != nil {
-		return withOverloadAdvice(err, action.rerunAdvice()+" with a lower --rate, such as a third of its write units")
+		return withOverloadAdvice(err, action.rerunAdvice()+" with a lower --rate: "+
+			"on DynamoDB, a third of the read or write units, whichever are fewer")
 	}
 	if done > 0 && batch.FIFO {
 		fmt.Fprintln(a.stderr, "the FIFO groups may have more dead letters:", action.rerunAdvice())
@@ -107,7 +108,7 @@ func (action deadLetterAction) incompleteError(remaining int) error {
 }
 
 // withOverloadAdvice adds the remedy to an error that a command's concurrent calls may have caused. ifThrottled is the
-// remedy for a throttled DynamoDB table.
+// remedy if AWS throttled them.
 func withOverloadAdvice(err error, ifThrottled string) error {
 	const tooManyConnections = "53300" // https://www.postgresql.org/docs/current/errcodes-appendix.html
 	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == tooManyConnections {
@@ -116,7 +117,7 @@ func withOverloadAdvice(err error, ifThrottled string) error {
 	// A throttled call can also time out while it waits for its next retry.
 	if retry.IsErrorThrottles(retry.DefaultThrottles).IsErrorThrottle(err).Bool() ||
 		errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("%w\nIf a DynamoDB table is being throttled, %s", err, ifThrottled)
+		return fmt.Errorf("%w\nIf requests are being throttled, %s", err, ifThrottled)
 	}
 	return err
 }

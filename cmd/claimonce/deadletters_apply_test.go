@@ -62,6 +62,19 @@ func TestPreviewReadsRecordsConcurrently(t *testing.T) {
 	}, "standard")
 }
 
+func TestPreviewReadsSequentiallyOnceTheTableHasFailed(t *testing.T) {
+	onQueueTypes(t, func(t *testing.T, e *discardEnv) {
+		e.addDeadJobs(15, "job", "timeout")
+		e.server.Inject(awstest.FailBefore("GetItem", 400, "ErrorThatTheSDKDoesNotRetry").Once())
+		e.server.Inject(awstest.Delay("GetItem", time.Second, 0))
+		e.server.ResetCalls()
+		e.wantListed(15)
+		if got := e.callSpan("GetItem"); got < 14*time.Second {
+			t.Errorf("got 15 reads within %v, want one per second", got)
+		}
+	}, "standard")
+}
+
 func TestDefaultRateProtectsTheAuditTable(t *testing.T) {
 	onQueueTypes(t, func(t *testing.T, e *discardEnv) {
 		e.useAuditTable()

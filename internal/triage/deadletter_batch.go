@@ -56,9 +56,10 @@ type DeadLetterBatch struct {
 	// Unidentified counts the dead letters that were filtered out although they may have one of the filter's keys.
 	Unidentified int
 
-	client   *Client
-	redriver *Redriver
-	received []*queue.Message // in order of arrival, including those that did not match
+	client           *Client
+	redriver         *Redriver
+	received         []*queue.Message // in order of arrival, including those that did not match
+	readSequentially bool             // see previewAll
 
 	mu      sync.Mutex // guards HeldUntil and the fields below
 	settled map[*queue.Message]bool
@@ -198,13 +199,11 @@ func (b *DeadLetterBatch) receiveUnseen(
 	return unseen, err
 }
 
-// addSelected previews the messages concurrently, adds those that match the filter to the batch in order, and returns
-// the rest.
+// addSelected previews the messages, adds those that match the filter to the batch in order, and returns the rest.
 func (b *DeadLetterBatch) addSelected(
 	ctx context.Context, filter deadLetterMatcher, messages []*queue.Message,
 ) (unmatched []*queue.Message, _ error) {
-	preview := func(m *queue.Message) (DeadLetter, error) { return b.client.previewCandidate(ctx, filter, m) }
-	previews, err := mapConcurrently(ctx, RateAndProgressOptions{}, messages, preview)
+	previews, err := b.previewAll(ctx, filter, messages)
 	if err != nil {
 		return nil, err
 	}
@@ -224,6 +223,30 @@ func (b *DeadLetterBatch) addSelected(
 		}
 	}
 	return unmatched, nil
+}
+
+// previewAll previews the messages concurrently. After the poll's first error, it reads one record at a time instead,
+// because a throttled table may still allow that, and an operator has no flag to slow a preview down.
+func (b *DeadLetterBatch) previewAll(
+	ctx context.Context, filter deadLetterMatcher, messages []*queue.Message,
+) ([]DeadLetter, error) {
+	preview := func(m *queue.Message) (DeadLetter, error) { return b.client.previewCandidate(ctx, filter, m) }
+	if !b.readSequentially {
+		previews, err := mapConcurrently(ctx, RateAndProgressOptions{}, messages, preview)
+		if err == nil || ctx.Err() != nil {
+			return previews, err
+		}
+		b.readSequentially = true
+	}
+	var previews []DeadLetter
+	for _, m := range messages {
+		l, err := preview(m)
+		if err != nil {
+			return nil, err
+		}
+		previews = append(previews, l)
+	}
+	return previews, nil
 }
 
 // previewCandidate is like [Client.PreviewRedrive], but does not read the record if the message alone rules out a
