@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
@@ -70,4 +72,26 @@ func TestAllMissingFlagsAreReportedTogether(t *testing.T) {
 		wantTexts(t, h.exec("redrive --topic refunds", exitUsage), "--operation", "--brokers", "--dead-letters")
 		wantTexts(t, h.exec("discard --queue refunds --force", exitUsage), "--operation", "--only", "--save")
 	})
+}
+
+func TestOneHangingRequestDoesNotKeepTheOtherDeadLettersHidden(t *testing.T) {
+	onQueueTypes(t, func(t *testing.T, e *discardEnv) {
+		for i := range 130 {
+			e.addDeadLetter(fmt.Sprint("job-", i), deadletter.Exhausted, e.origin, "1")
+		}
+		e.server.Inject(awstest.Delay("ChangeMessageVisibilityBatch", time.Hour, 0).Once())
+		wantTexts(t, e.exec("dead-letters "+e.flags, exitFailed), "may stay hidden")
+		if n := e.hiddenCount(); n > 10 {
+			t.Errorf("got %d hidden dead letters, want at most the 10 of one request", n)
+		}
+	}, "standard")
+}
+
+func (e *discardEnv) hiddenCount() int {
+	return len(slices.DeleteFunc(e.server.Messages("refunds-dlq"), func(m awstest.Message) bool { return !m.InFlight }))
+}
+
+func (e *discardEnv) wantNoneHidden() {
+	e.t.Helper()
+	basetest.WantEqual(e.t, "hidden dead letters", e.hiddenCount(), 0)
 }

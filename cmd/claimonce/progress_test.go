@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -36,12 +35,6 @@ func TestSlowRedriveShowsProgressAndExplainsTheWaitAfterAnInterruption(t *testin
 		wantTexts(t, stderr, "100 dead letters read so far", "dead letters handled so far", "releasing 108 dead")
 		e.wantNoneHidden()
 	}, "standard")
-}
-
-func (e *discardEnv) wantNoneHidden() {
-	e.t.Helper()
-	hidden := slices.DeleteFunc(e.server.Messages("refunds-dlq"), func(m awstest.Message) bool { return !m.InFlight })
-	basetest.WantEqual(e.t, "hidden dead letters", len(hidden), 0)
 }
 
 func TestShortStagesDoNotAddUpToALongSilence(t *testing.T) {

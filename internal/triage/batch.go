@@ -64,28 +64,6 @@ func mapConcurrently[T, R any](
 	return results, joinFirstAndAuditErrors(errs)
 }
 
-// splitIntoRounds puts each item in a later round than every earlier item with which it shares a sequence, so that the
-// items of one round can be handled concurrently. An empty name is not a sequence.
-func splitIntoRounds[T any](items []T, sequencesOf func(T) []string) (rounds [][]T) {
-	nextRound := map[string]int{}
-	for _, item := range items {
-		round, sequences := 0, sequencesOf(item)
-		for _, name := range sequences {
-			round = max(round, nextRound[name])
-		}
-		for _, name := range sequences {
-			if name != "" {
-				nextRound[name] = round + 1
-			}
-		}
-		if round == len(rounds) {
-			rounds = append(rounds, nil)
-		}
-		rounds[round] = append(rounds[round], item)
-	}
-	return rounds
-}
-
 // throttle waits until the item at index is due. Due times are computed relative to start because sub-millisecond
 // sleeps take much longer than requested, so a fixed pause between items would fall behind the target rate.
 func (opts RateAndProgressOptions) throttle(ctx context.Context, start time.Time, index int) {

@@ -23,7 +23,7 @@ func (b *DeadLetterBatch) ForEach(
 	callCtx, cancel := detachedctx.WithGracePeriod(ctx, callTimeout)
 	defer cancel()
 	limiter := newCallLimiter(perSecond)
-	for _, round := range splitIntoRounds(deadLetters, b.sequencesOf) {
+	for _, round := range b.splitIntoRounds(deadLetters) {
 		var wg sync.WaitGroup
 		for _, l := range round {
 			if !limiter.acquire(ctx) {
@@ -40,6 +40,28 @@ func (b *DeadLetterBatch) ForEach(
 		wg.Wait()
 	}
 	return context.Cause(ctx)
+}
+
+// splitIntoRounds puts each dead letter in a later round than every earlier one with which it shares a sequence, so
+// that those of one round can be handled concurrently. An empty name is not a sequence.
+func (b *DeadLetterBatch) splitIntoRounds(deadLetters []DeadLetter) (rounds [][]DeadLetter) {
+	nextRound := map[string]int{}
+	for _, l := range deadLetters {
+		round, sequences := 0, b.sequencesOf(l)
+		for _, name := range sequences {
+			round = max(round, nextRound[name])
+		}
+		for _, name := range sequences {
+			if name != "" {
+				nextRound[name] = round + 1
+			}
+		}
+		if round == len(rounds) {
+			rounds = append(rounds, nil)
+		}
+		rounds[round] = append(rounds[round], l)
+	}
+	return rounds
 }
 
 // sequencesOf names the sequences within which l must keep its place. Kafka's dead letters form a single one, because

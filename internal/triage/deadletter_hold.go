@@ -2,9 +2,9 @@ package triage
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/claimonce/claimonce/queue"
@@ -42,10 +42,8 @@ func (b *DeadLetterBatch) extendVisibilityIfDue(ctx context.Context) {
 	if !b.startExtension() {
 		return
 	}
-	for chunk := range slices.Chunk(b.heldMessages(), callsAtOnce) {
-		// Ignore errors. If a dead letter is no longer held, the attempt to redrive it reports that.
-		callConcurrently(ctx, chunk, b.redriver.DeadLetters.Extend)
-	}
+	// Ignore errors. If a dead letter is no longer held, the attempt to redrive it reports that.
+	callConcurrently(ctx, b.heldMessages(), func(m *queue.Message) { _ = b.redriver.DeadLetters.Extend(ctx, m) })
 }
 
 // startExtension reports whether an extension is due. If so, it advances HeldUntil, so that only one caller extends.
@@ -66,21 +64,19 @@ func (b *DeadLetterBatch) release(ctx context.Context, messages []*queue.Message
 	if b.redriver.HoldTime == 0 || ctx.Err() != nil { // Without a HoldTime, only closing the source releases messages.
 		return
 	}
-	nack := func(ctx context.Context, m *queue.Message) error {
-		_, err := b.redriver.DeadLetters.Settle(ctx, m, queue.Settlement{Disposition: queue.Nacked})
-		if err == nil {
-			b.markSettled(m)
-			afterNack()
-		}
-		return err
-	}
 	advance, finish := b.client.startProgress(ProgressDeadLettersReleased, int64(len(messages)))
 	defer finish()
-	for _, round := range splitIntoRounds(messages, func(m *queue.Message) []string { return []string{m.Group} }) {
-		for chunk := range slices.Chunk(round, callsAtOnce) {
-			advance(callConcurrently(ctx, chunk, nack))
+	var progressMu sync.Mutex
+	callConcurrently(ctx, messages, func(m *queue.Message) {
+		if _, err := b.redriver.DeadLetters.Settle(ctx, m, queue.Settlement{Disposition: queue.Nacked}); err != nil {
+			return
 		}
-	}
+		b.markSettled(m)
+		afterNack()
+		progressMu.Lock()
+		defer progressMu.Unlock()
+		advance(1)
+	})
 }
 
 // Close releases the remaining dead letters, however many there are, even if ctx is already done. It gives up after at
@@ -94,11 +90,15 @@ func (b *DeadLetterBatch) Close(ctx context.Context) error {
 	b.received = nil
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return b.redriver.DeadLetters.Close(ctx)
+	err := b.redriver.DeadLetters.Close(ctx)
+	if err != nil && b.redriver.HoldTime > 0 {
+		return fmt.Errorf("some dead letters may stay hidden for up to %v: %w", b.redriver.HoldTime, err)
+	}
+	return err
 }
 
 // releaseUntilStalled is like release, but gives up if no nack succeeds for callTimeout. Only Close may give up,
-// because it cannot be canceled. During a poll, one slow request would leave thousands of messages hidden.
+// because it cannot be canceled. During a poll, a brief stall would leave thousands of messages hidden.
 func (b *DeadLetterBatch) releaseUntilStalled(ctx context.Context, messages []*queue.Message) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -107,22 +107,36 @@ func (b *DeadLetterBatch) releaseUntilStalled(ctx context.Context, messages []*q
 	b.release(ctx, messages, func() { stalled.Reset(callTimeout) })
 }
 
-// callConcurrently makes the call for all messages at once, unless ctx is done. It returns how many calls succeeded.
-func callConcurrently(
-	ctx context.Context, messages []*queue.Message, call func(context.Context, *queue.Message) error,
-) int {
-	if ctx.Err() != nil {
-		return 0
-	}
-	var succeeded atomic.Int32
+// callConcurrently makes the call for each message until ctx is done, in order within each FIFO group. A slow call
+// delays only the rest of its own group.
+func callConcurrently(ctx context.Context, messages []*queue.Message, call func(*queue.Message)) {
 	var wg sync.WaitGroup
-	for _, m := range messages {
+	slots := make(chan struct{}, callsAtOnce)
+	for _, group := range splitByGroup(messages) {
+		slots <- struct{}{}
 		wg.Go(func() {
-			if call(ctx, m) == nil {
-				succeeded.Add(1)
+			defer func() { <-slots }()
+			for _, m := range group {
+				if ctx.Err() == nil {
+					call(m)
+				}
 			}
 		})
 	}
 	wg.Wait()
-	return int(succeeded.Load())
+}
+
+// splitByGroup returns the messages of each FIFO group, in order. A message without a group forms its own.
+func splitByGroup(messages []*queue.Message) (groups [][]*queue.Message) {
+	indexOf := map[string]int{}
+	for _, m := range messages {
+		i, ok := indexOf[m.Group]
+		if !ok || m.Group == "" {
+			i = len(groups)
+			indexOf[m.Group] = i
+			groups = append(groups, nil)
+		}
+		groups[i] = append(groups[i], m)
+	}
+	return groups
 }
