@@ -1,6 +1,8 @@
 package main
 
 import (
+	"path/filepath"
+
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/store"
 )
@@ -33,6 +35,7 @@ func aCanceledOrderIsTerminated(d *drill) {
 	d.runSteps(drillKey, dedupe.SameKey(day), nil) // The handler sees the cancellation and returns early.
 	d.process(nil)
 	d.argValues["$key"] = drillKey
+	d.argValues["discarded.jsonl"] = filepath.Join(d.t.TempDir(), "discarded.jsonl")
 	d.runMatching("terminate", exitOK, "-t", "acme")
 	d.wantState(keyOf(drillKey), store.StateTerminated)
 	wantTexts(d.t, d.runMatching("discard", exitOK, drillKey), "discarded: 1")
