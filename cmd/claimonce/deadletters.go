@@ -96,7 +96,7 @@ func (a *app) addDeadLetterFlagsAndRun(
 		r.Routing = w.OperationRouting
 		r.Scope = w.Scope()
 		r.Keys = keys
-		return cmp.Or(rejectEmptyFlags(cmd, "only"), r.validate(), a.connectToWorkerBroker(cmd.Context(), w))
+		return cmp.Or(rejectEmptyFlags(cmd, "only", "tenant"), r.validate(), a.connectToWorkerBroker(cmd.Context(), w))
 	}
 	cmd.RunE = a.withConnection(func(ctx context.Context, _ []string) error {
 		q, err := w.OpenQueue(ctx, a.logger())

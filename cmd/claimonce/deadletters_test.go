@@ -11,6 +11,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
@@ -40,13 +41,14 @@ func TestLastErrorNeverSelectsAnotherRequestWithTheSameKey(t *testing.T) {
 		reasons := []string{
 			deadletter.KeyReuse, deadletter.MalformedBody, deadletter.OlderThanWindow, deadletter.OperationNameShared,
 			deadletter.UnknownFingerprintScheme,
-			"", // SQS or another program moved the message, so no worker has compared it with the record.
 		}
 		for _, reason := range reasons {
 			e.addDeadLetter("job-0", reason, e.origin, "0")
 		}
-		e.exec("discard --last-error timeout --force --yes --save "+e.savePath+" "+e.flags, exitOK)
-		e.wantListed(len(reasons))
+		// No worker has checked a message that SQS or another program moved.
+		e.produce(true, "2", queue.DefaultKeyAttribute, "job-0", queue.DefaultOperationAttribute, "refund")
+		e.exec("discard -t acme --last-error timeout --force --yes --save "+e.savePath+" "+e.flags, exitOK)
+		e.wantListed(len(reasons) + 1)
 	}, "standard", "Kafka")
 }
 
@@ -55,7 +57,8 @@ func TestEmptyOrAmbiguousSelectionIsAUsageError(t *testing.T) {
 		e.addDeadJobs(1, "job", "timed out")
 		for _, line := range e.bulkCommands() {
 			for _, selection := range [][]string{
-				{""}, {"--last-error", ""}, {"--last-error", " "}, {"--last-error", "other", "--last-error", "out"},
+				{""}, {"--tenant", ""},
+				{"--last-error", ""}, {"--last-error", " "}, {"--last-error", "other", "--last-error", "out"},
 			} {
 				code, _, _ := e.runArgs(t.Context(), append(strings.Fields(line), selection...))
 				basetest.WantEqual(t, fmt.Sprintf("%s %q", line, selection), code, exitUsage)
