@@ -27,7 +27,7 @@ func (a *app) printTotals(deadLetters []triage.DeadLetter) {
 	}
 	a.printMostCommon("REASON (select with --only)", reasons, len(deadLetters))
 	if len(lastErrors) > 0 {
-		const heading = "LAST ERROR (select with --last-error and any part that has no " + idMask + ")"
+		const heading = "LAST ERROR (select with --last-error and a part of the text; " + idMask + " stands for an id)"
 		a.printMostCommon(heading, countSimilarErrors(lastErrors), len(deadLetters))
 	}
 }
@@ -56,10 +56,10 @@ func (a *app) printMostCommon(heading string, counts map[string]int, total int) 
 const idMask = "…"
 
 // countSimilarErrors counts errors together if they differ only in ids, because most errors name their order or
-// request. A word counts as an id if it has a digit or an @, and occurs in at most a tenth of the errors. A common
-// status code therefore still distinguishes two causes.
+// request. A word counts as an id if it has a digit, an @ or a long suffix as in cus_NffrFeUfNVxYzq, and occurs in at
+// most a tenth of the errors. A common status code therefore still distinguishes two causes.
 func countSimilarErrors(texts []string) map[string]int {
-	candidate := regexp.MustCompile(`[\w.+-]*[\d@][\w.+@-]*`)
+	candidate := regexp.MustCompile(`[\w.+-]*([\d@]|_[[:alpha:]]{12})[\w.+@-]*`)
 	groups := map[string][]string{}
 	for i, pattern := range maskRareWords(texts, candidate, max(1, len(texts)/10)) {
 		groups[pattern] = append(groups[pattern], texts[i])

@@ -24,7 +24,7 @@ COUNT  REASON (select with --only)
 20     attempts_exhausted
 1      idempotency_key_reuse
 
-COUNT  LAST ERROR (select with --last-error and any part that has no …)
+COUNT  LAST ERROR (select with --last-error and a part of the text; … stands for an id)
 8      error f
 4      error e
 3      error d
@@ -42,12 +42,14 @@ func TestErrorsThatDifferOnlyInIDsAreCountedTogether(t *testing.T) {
 	for i := range 20 {
 		texts = append(texts,
 			fmt.Sprintf("POST /v3/invoices/inv-%d: status %d", i, 500+i%2),
-			fmt.Sprintf("load %c@example.com: no rows", 'a'+i))
+			fmt.Sprintf("load %c@example.com: no rows", 'a'+i),
+			fmt.Sprintf("charge cus_NffrFeUfNVxYz%c: card_declined", 'a'+i))
 	}
 	want := map[string]int{
 		"POST /v3/invoices/…: status 500": 10,
 		"POST /v3/invoices/…: status 501": 10,
 		"load …: no rows":                 20,
+		"charge …: card_declined":         20,
 		"tax …: status 429 for …":         2,
 		"font 9000 is missing":            1,
 	}
