@@ -52,6 +52,22 @@ func TestLastErrorNeverSelectsAnotherRequestWithTheSameKey(t *testing.T) {
 	}, "standard", "Kafka")
 }
 
+func TestLastErrorSkipsADeadLetterThatOutlivedItsRecord(t *testing.T) {
+	onEachQueueType(t, func(t *testing.T, e *discardEnv) {
+		e.addDeadJobs(1, "job", "timeout")
+		outlived := e.listed()[0].MessageID
+		e.server.DeleteExpired(time.Now().Add(400 * day))
+		// A later request reuses the key. It waits in a backlog, so its record is much newer than its message.
+		e.produce(false, "2", queue.DefaultKeyAttribute, "job-0")
+		time.Sleep(time.Hour)
+		e.addDeadJobs(0, "job", "no such template")
+		e.exec("discard --last-error template --force --yes --save "+e.savePath+" "+e.flags, exitOK)
+		if got := e.listed(); len(got) != 1 || got[0].MessageID != outlived {
+			t.Errorf("got dead letters %+v, want only message %s", got, outlived)
+		}
+	})
+}
+
 func TestEmptyOrAmbiguousSelectionIsAUsageError(t *testing.T) {
 	onQueueTypes(t, func(t *testing.T, e *discardEnv) {
 		e.addDeadJobs(1, "job", "timed out")
