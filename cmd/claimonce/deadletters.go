@@ -19,8 +19,8 @@ import (
 // This file holds what the commands dead-letters, redrive and discard do first: it checks the operator's selection and
 // receives the dead letters that match it.
 
-const limitHelp = `The command stops reading after --limit matches, and says so. That alone is not an error (exit code 0),
-but the exit code is 3 if a key or id that you named has not been found by then.`
+const limitHelp = `The command stops reading after --limit matches, and says so. That alone is not an error, so it exits
+with 0. It exits with 3 if a key or id that you named has not been found by then.`
 
 // deadLetterFlags holds the settings that redrive and discard share.
 type deadLetterFlags struct {

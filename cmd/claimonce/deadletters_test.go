@@ -73,8 +73,11 @@ func TestEmptyOrAmbiguousSelectionIsAUsageError(t *testing.T) {
 		e.addDeadJobs(1, "job", "timed out")
 		for _, line := range e.bulkCommands() {
 			for _, selection := range [][]string{
-				{""}, {"--tenant", ""},
-				{"--last-error", ""}, {"--last-error", " "}, {"--last-error", "other", "--last-error", "out"},
+				{""},
+				{"--tenant", ""},
+				{"--last-error", ""},
+				{"--last-error", " "},
+				{"--last-error", "other", "--last-error", "out"},
 			} {
 				code, _, _ := e.runArgs(t.Context(), append(strings.Fields(line), selection...))
 				basetest.WantEqual(t, fmt.Sprintf("%s %q", line, selection), code, exitUsage)

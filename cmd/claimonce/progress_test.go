@@ -41,9 +41,10 @@ func TestShortStagesDoNotAddUpToALongSilence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var stderr strings.Builder
 		start := (&app{stderr: &stderr}).progressIfSlow(t.Context())
-		for i, seconds := range []time.Duration{58, 4, 10} { // The second stage is too short to be shown.
+		// The second stage is too short to be shown.
+		for i, length := range []time.Duration{58 * time.Second, 4 * time.Second, 10 * time.Second} {
 			advance, finish := start(fmt.Sprint("in stage ", i), 2)
-			time.Sleep(seconds * time.Second)
+			time.Sleep(length)
 			advance(1)
 			finish()
 		}
