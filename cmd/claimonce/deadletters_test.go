@@ -1,6 +1,8 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -66,6 +68,33 @@ func TestLastErrorSkipsADeadLetterThatOutlivedItsRecord(t *testing.T) {
 			t.Errorf("got dead letters %+v, want only message %s", got, outlived)
 		}
 	})
+}
+
+// An outage counts no attempt, so its dead letter looks like one that no worker has compared with the record.
+func TestLastErrorReportsTheMatchesThatItCannotAttribute(t *testing.T) {
+	onQueueTypes(t, func(t *testing.T, e *discardEnv) {
+		e.change = func(c *consumer.Config) {
+			c.Recovery = dedupe.AtLeastOnce()
+			c.Handler = consumer.Job(func(context.Context, int) error {
+				return dedupe.Unavailable(errors.New("status 503"))
+			})
+		}
+		e.produce(false, "1", queue.DefaultKeyAttribute, "outage")
+		time.Sleep(4*day - time.Hour) // Its retention is about to end.
+		e.work(time.Minute)
+		e.addDeadJobs(1, "failed", "status 503")
+		e.addDeadJobs(1, "unrelated", "status 404")
+
+		const notice = "not selected because the error may be another request's: 1\n"
+		wantTexts(t, e.exec("discard --last-error 503 "+e.flags, exitOK), notice)
+		wantTexts(t, e.exec("redrive --yes --last-error 503 "+e.flags, exitOK), "1 to redrive", notice)
+
+		e.exec("redrive --yes outage "+e.flags, exitOK) // as the notice advises
+		e.wantListed(1)
+		e.change = func(c *consumer.Config) { c.Recovery = dedupe.AtLeastOnce() }
+		e.work(time.Minute)
+		basetest.WantEqual(t, "runs", fmt.Sprint(e.runs), "map[failed-0:1 outage:1]")
+	}, "standard")
 }
 
 func TestEmptyOrAmbiguousSelectionIsAUsageError(t *testing.T) {

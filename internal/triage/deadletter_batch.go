@@ -55,6 +55,9 @@ type DeadLetterBatch struct {
 	CountErr error // the error from counting the queue; if set, Unread is unknown
 	// Unidentified counts the dead letters that were filtered out although they may have one of the filter's keys.
 	Unidentified int
+	// Unattributed counts the dead letters that were filtered out only because the matching error in their record may
+	// be another request's; see [DeadLetter.OwnLastError].
+	Unattributed int
 
 	client           *Client
 	redriver         *Redriver
@@ -220,6 +223,9 @@ func (b *DeadLetterBatch) addSelected(
 		b.FilteredOut++
 		if filter.mayHaveKey(m) {
 			b.Unidentified++
+		}
+		if filter.wouldSelect(l, l.LastError()) {
+			b.Unattributed++
 		}
 	}
 	return unmatched, nil

@@ -107,10 +107,13 @@ func newDeadLetterMatcher(f DeadLetterFilter) deadLetterMatcher {
 
 // selects reports whether a previewed dead letter meets all of the filter's conditions.
 func (f deadLetterMatcher) selects(l DeadLetter) bool {
-	if f.MatchLastError != nil {
-		if text := l.OwnLastError(); text == "" || !f.MatchLastError(text) {
-			return false
-		}
+	return f.wouldSelect(l, l.OwnLastError())
+}
+
+// wouldSelect reports whether l would meet all of the filter's conditions if lastError were its own.
+func (f deadLetterMatcher) wouldSelect(l DeadLetter, lastError string) bool {
+	if f.MatchLastError != nil && (lastError == "" || !f.MatchLastError(lastError)) {
+		return false
 	}
 	return f.matches(l.Record.Key, l.Message)
 }
