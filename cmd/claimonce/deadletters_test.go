@@ -11,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
@@ -70,8 +71,21 @@ func TestLastErrorSkipsADeadLetterThatOutlivedItsRecord(t *testing.T) {
 	})
 }
 
-// An outage counts no attempt, so its dead letter looks like one that no worker has compared with the record.
-func TestLastErrorReportsTheMatchesThatItCannotAttribute(t *testing.T) {
+func TestLastErrorSkipsAnInvalidDeadLetterEvenIfItsHandlerRan(t *testing.T) {
+	onQueueTypes(t, func(t *testing.T, e *discardEnv) {
+		e.down = true
+		e.produce(false, "1", queue.DefaultKeyAttribute, "order-1")
+		e.work(time.Hour)
+		// This request was already too old to run when the record was created, so the record is another request's.
+		identity := dlqmeta.IdentityOf(keyOf("order-1"), "")
+		identity.RunDeadline = time.Now().Add(-day)
+		e.produce(true, "2", deadletter.AttributeReason, deadletter.Exhausted, deadletter.AttributeAttempts, "1",
+			deadletter.AttributeIdentity, identity.String(), deadletter.AttributeSource, e.origin)
+		wantTexts(t, e.exec("redrive --last-error down "+e.flags, exitOK), "1 to redrive, 0 to skip")
+	}, "standard")
+}
+
+func TestLastErrorReportsDeadLettersThatItSkipsAfterAnOutage(t *testing.T) {
 	onQueueTypes(t, func(t *testing.T, e *discardEnv) {
 		e.change = func(c *consumer.Config) {
 			c.Recovery = dedupe.AtLeastOnce()
@@ -88,6 +102,9 @@ func TestLastErrorReportsTheMatchesThatItCannotAttribute(t *testing.T) {
 		const notice = "not selected because the error may be another request's: 1\n"
 		wantTexts(t, e.exec("discard --last-error 503 "+e.flags, exitOK), notice)
 		wantTexts(t, e.exec("redrive --yes --last-error 503 "+e.flags, exitOK), "1 to redrive", notice)
+		if out := e.exec("dead-letters --last-error 404 "+e.flags, exitOK); strings.Contains(out, "not selected") {
+			t.Errorf("got a notice although no dead letter with that error was skipped:\n%s", out)
+		}
 
 		e.exec("redrive --yes outage "+e.flags, exitOK) // as the notice advises
 		e.wantListed(1)

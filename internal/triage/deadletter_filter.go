@@ -24,7 +24,8 @@ type DeadLetterFilter struct {
 	// store id matches only that record, so a producer cannot choose a key that impersonates another record.
 	Keys []string
 
-	// MatchLastError, if set, keeps only the dead letters that have a [DeadLetter.OwnLastError] that it accepts.
+	// MatchLastError, if set, keeps only the dead letters whose [DeadLetter.OwnLastError] it accepts. It must reject
+	// "", which means that the dead letter has no error of its own.
 	MatchLastError func(lastError string) bool
 
 	// OnlyKnownOperations excludes dead letters whose operation is not known. Set it if the operator is not allowed to
@@ -112,7 +113,7 @@ func (f deadLetterMatcher) selects(l DeadLetter) bool {
 
 // wouldSelect reports whether l would meet all of the filter's conditions if lastError were its own.
 func (f deadLetterMatcher) wouldSelect(l DeadLetter, lastError string) bool {
-	if f.MatchLastError != nil && (lastError == "" || !f.MatchLastError(lastError)) {
+	if f.MatchLastError != nil && !f.MatchLastError(lastError) {
 		return false
 	}
 	return f.matches(l.Record.Key, l.Message)
