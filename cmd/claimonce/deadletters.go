@@ -159,10 +159,11 @@ func (a *app) explainSelection(filter triage.DeadLetterFilter, batch *triage.Dea
 			"If one shows no key, as when its tenant is missing, read its message in a console "+
 			"with --decide and without --tenant.\n", batch.FilteredOut)
 	}
+	// Don't suggest a wider redrive here, because it would also rerun the operations that the operator excluded.
 	if batch.Unattributed > 0 {
 		fmt.Fprintf(a.stderr, "dead letters that match --last-error, but were not selected because the error may be "+
 			"another request's: %d\nAn outage (dedupe.Unavailable) also causes this. "+
-			"To run them, redrive them without --last-error, by key or with --only.\n", batch.Unattributed)
+			"To see them, run dead-letters without --last-error.\n", batch.Unattributed)
 	}
 	// Skipped messages count toward the limit, so a rerun with the same limit might see only the same messages.
 	if filter.IsLimitReached(batch) {

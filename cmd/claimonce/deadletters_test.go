@@ -99,14 +99,16 @@ func TestLastErrorReportsDeadLettersThatItSkipsAfterAnOutage(t *testing.T) {
 		e.addDeadJobs(1, "failed", "status 503")
 		e.addDeadJobs(1, "unrelated", "status 404")
 
-		const notice = "not selected because the error may be another request's: 1\n"
+		const notice = "not selected because the error may be another request's: 1\n" +
+			"An outage (dedupe.Unavailable) also causes this. To see them, run dead-letters without --last-error.\n"
 		wantTexts(t, e.exec("discard --last-error 503 "+e.flags, exitOK), notice)
 		wantTexts(t, e.exec("redrive --yes --last-error 503 "+e.flags, exitOK), "1 to redrive", notice)
 		if out := e.exec("dead-letters --last-error 404 "+e.flags, exitOK); strings.Contains(out, "not selected") {
 			t.Errorf("got a notice although no dead letter with that error was skipped:\n%s", out)
 		}
 
-		e.exec("redrive --yes outage "+e.flags, exitOK) // as the notice advises
+		wantTexts(t, e.exec("dead-letters "+e.flags, exitOK), "outage", "last error: status 503")
+		e.exec("redrive --yes outage "+e.flags, exitOK)
 		e.wantListed(1)
 		e.change = func(c *consumer.Config) { c.Recovery = dedupe.AtLeastOnce() }
 		e.work(time.Minute)
