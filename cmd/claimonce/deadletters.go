@@ -138,11 +138,6 @@ func (a *app) warnUnmatchedOperations(
 	}
 }
 
-// isNarrowed reports whether the operator selected dead letters by more than their operation and tenant.
-func isNarrowed(filter triage.DeadLetterFilter) bool {
-	return len(filter.Keys)+len(filter.Reasons)+len(filter.MessageIDs) > 0 || filter.MatchLastError != nil
-}
-
 // explainSelection prints why the preview may lack dead letters that the operator expects, or their records.
 func (a *app) explainSelection(filter triage.DeadLetterFilter, batch *triage.DeadLetterBatch) {
 	switch {
@@ -150,7 +145,7 @@ func (a *app) explainSelection(filter triage.DeadLetterFilter, batch *triage.Dea
 	case filter.MatchLastError != nil && len(batch.DeadLetters) == 0:
 		fmt.Fprintf(a.stderr, "the selection matched nothing, but there are other dead letters (%d). List them "+
 			"without --last-error,\nand see claimonce redrive --help for what that flag matches.\n", batch.FilteredOut)
-	case !isNarrowed(filter):
+	case !filter.IsNarrowed():
 		fmt.Fprintf(a.stderr, "dead letters not shown because their operation or tenant is different or unknown: %d\n",
 			batch.FilteredOut)
 	case !filter.IsLimitReached(batch) && batch.Unidentified == 0 && filter.IsKeyMissing(batch):
