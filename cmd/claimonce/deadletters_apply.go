@@ -68,7 +68,6 @@ func (a *app) applyToDeadLetters(
 		if warning == nil {
 			return err
 		}
-		finish() // The warning needs a line of its own.
 		a.warn(warning)
 		return nil
 	})
