@@ -57,7 +57,7 @@ func HistoryOf(rec store.Record) OperationHistory {
 }
 
 // maxStepListBytes limits the combined size of the names in [OperationHistory].CompletedSteps. A dead letter's detail
-// is truncated to [maxDetailBytes] and must also fit the record's reason and the warning that follows the list.
+// is truncated to [MaxDetailBytes] and must also fit the record's reason and the warning that follows the list.
 const maxStepListBytes = 100
 
 func formatCompletedSteps(steps []store.Step) string {
