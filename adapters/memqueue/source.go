@@ -24,19 +24,33 @@ const retention = 4 * 24 * time.Hour
 
 // Source returns a new source that receives from q. Each worker needs its own source.
 func (q *Queue) Source() queue.Source {
-	return &source{q: q, caps: queue.Capabilities{
+	s := &source{q: q}
+	s.caps = queue.Capabilities{
 		Name:               reconcilegroup.Memory(),
 		VisibilityTimeout:  q.cfg.VisibilityTimeout,
 		CompetingConsumers: true,
 		UniqueIDs:          true,
+		Check:              s.check,
 		MaxRedeliveryAge:   func(context.Context) (time.Duration, error) { return retention, nil },
-	}}
+	}
+	return s
 }
 
 // Describe implements [queue.Source].
 func (s *source) Describe() queue.Capabilities { return s.caps }
 
 var errClosed = errors.New("the source is closed")
+
+// check fails if the source is closed, so that a second Run returns instead of retrying Receive forever.
+func (s *source) check(context.Context) error {
+	s.q.mu.Lock()
+	defer s.q.mu.Unlock()
+	if s.closed {
+		return fmt.Errorf("memqueue: %w: %w; Run closes its source, so create a new one for each Run",
+			queue.ErrMisconfigured, errClosed)
+	}
+	return nil
+}
 
 // Receive implements [queue.Source].
 func (s *source) Receive(ctx context.Context, limit int) ([]*queue.Message, error) {

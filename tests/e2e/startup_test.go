@@ -15,6 +15,7 @@ import (
 	"github.com/aws/smithy-go"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
+	"github.com/claimonce/claimonce/adapters/memqueue"
 	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
@@ -39,6 +40,32 @@ func TestOnlyMisconfigurationAbortsStartup(t *testing.T) {
 			h.wantStart(t, code, want)
 		})
 	}
+}
+
+func TestSecondRunWithTheSameSourceFailsAtOnce(t *testing.T) {
+	onSQSAndKafka(t, func(t *testing.T, b *dualTransport) {
+		for name, source := range map[string]queue.Source{
+			overSQS: b.source(), overKafka: b.topic(), "memqueue": memqueue.New(memqueue.Config{}).Source(),
+		} {
+			run := func() error {
+				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+				defer cancel()
+				return consumer.Run(ctx, consumer.Config{
+					Operation: "mail", Source: source, Store: b.records(), Recovery: dedupe.AtLeastOnce(),
+					Handler: consumer.Job(func(context.Context, int) error { return nil }),
+				})
+			}
+			if err := run(); err != nil {
+				t.Errorf("%s: got %v from an ordinary shutdown, want nil", name, err)
+			}
+			start := time.Now()
+			err := run()
+			if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), "create a new one") {
+				t.Errorf("%s: got %v, want a configuration error that says what to do", name, err)
+			}
+			basetest.WantEqual(t, name+": duration of the second Run", time.Since(start), 0)
+		}
+	})
 }
 
 // wantStart runs a worker and checks that Run returns want. If want is nil, the worker must also handle a message.

@@ -55,13 +55,15 @@ func onSQSAndKafka(t *testing.T, f func(t *testing.T, b *dualTransport)) {
 	})
 }
 
+// topic returns a new source for the Kafka topic.
+func (b *dualTransport) topic() *kafka.Source {
+	return kafka.Topic("work", kafka.Config{Brokers: b.brokers, Group: "g", DeadLetter: "dead", Options: b.options})
+}
+
 // start starts the SQS and Kafka consumers.
 func (b *dualTransport) start(h consumer.Handler) (stop func()) {
 	b.t.Helper()
-	topic := kafka.Topic("work", kafka.Config{
-		Brokers: b.brokers, Group: "g", DeadLetter: "dead", Options: b.options,
-	})
-	one, two := b.service(overSQS, b.source(), h), b.service(overKafka, topic, h)
+	one, two := b.service(overSQS, b.source(), h), b.service(overKafka, b.topic(), h)
 	elapse(10 * time.Second) // Wait for the partitions to be assigned.
 	return func() {
 		one.Stop()
