@@ -11,9 +11,9 @@ import (
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
-// concurrentCalls is the number of keys read or written concurrently. Processing a million keys sequentially would take
-// half a day.
-const concurrentCalls = 16
+// maxConcurrentKeys is how many keys, or their dead letters, are handled concurrently. Each makes its own requests to
+// the store, so handling a million keys sequentially would take half a day.
+const maxConcurrentKeys = 16
 
 // RateAndProgressOptions configures rate limiting and progress reporting for a bulk decision or an import. The zero
 // value disables both.
@@ -32,7 +32,7 @@ func mapConcurrently[T, R any](
 ) ([]R, error) {
 	var (
 		results = make([]R, len(items))
-		slots   = make(chan struct{}, concurrentCalls)
+		slots   = make(chan struct{}, maxConcurrentKeys)
 		wg      sync.WaitGroup
 		mu      sync.Mutex // guards errs and serializes calls to Progress
 		errs    []error

@@ -67,7 +67,7 @@ func (b *DeadLetterBatch) splitIntoRounds(deadLetters []DeadLetter) (rounds [][]
 // sequencesOf names the sequences within which l must keep its place. Kafka's dead letters form a single one, because
 // a worker may rely on the order of a whole partition, and a nearly full commit accepts only the oldest dead letter.
 func (b *DeadLetterBatch) sequencesOf(l DeadLetter) []string {
-	if b.redriver.HoldTime == 0 {
+	if b.redriver.commitsOffsets() {
 		return []string{"all"}
 	}
 	return []string{l.Message.Group, l.Record.Key.ID}
@@ -83,10 +83,10 @@ type callLimiter struct {
 
 func newCallLimiter(perSecond float64) callLimiter {
 	if perSecond <= 0 {
-		return callLimiter{slots: make(chan struct{}, concurrentCalls)}
+		return callLimiter{slots: make(chan struct{}, maxConcurrentKeys)}
 	}
 	return callLimiter{
-		slots: make(chan struct{}, int(min(math.Ceil(perSecond), concurrentCalls))),
+		slots: make(chan struct{}, int(min(math.Ceil(perSecond), maxConcurrentKeys))),
 		ticks: time.Tick(time.Duration(float64(time.Second) / perSecond)),
 	}
 }

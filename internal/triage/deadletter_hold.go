@@ -13,8 +13,9 @@ import (
 // On SQS, a received message is hidden from everyone else until its visibility timeout expires. This file extends that
 // timeout while a batch is being read or handled, and releases the messages afterward.
 
-// callsAtOnce is how many messages are extended or released concurrently. The source combines them into batch requests.
-const callsAtOnce = 100
+// maxConcurrentVisibilityChanges is how many messages are extended or released concurrently. It exceeds
+// [maxConcurrentKeys] because the source combines these calls into batch requests.
+const maxConcurrentVisibilityChanges = 100
 
 // markSettled records that m was acked or nacked, so that the batch no longer extends or releases it.
 func (b *DeadLetterBatch) markSettled(m *queue.Message) {
@@ -61,7 +62,7 @@ func (b *DeadLetterBatch) startExtension() bool {
 // release nacks the messages, in order within each FIFO group, and calls afterNack for each that it has released. The
 // others stay held, so Close tries them again.
 func (b *DeadLetterBatch) release(ctx context.Context, messages []*queue.Message, afterNack func()) {
-	if b.redriver.HoldTime == 0 || ctx.Err() != nil { // Without a HoldTime, only closing the source releases messages.
+	if b.redriver.commitsOffsets() || ctx.Err() != nil {
 		return
 	}
 	advance, finish := b.client.startProgress(ProgressDeadLettersReleased, int64(len(messages)))
@@ -84,14 +85,14 @@ func (b *DeadLetterBatch) release(ctx context.Context, messages []*queue.Message
 func (b *DeadLetterBatch) Close(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx)
 	// Closing the source releases its messages too, but one request at a time, which is too slow for thousands.
-	if held := b.heldMessages(); len(held) > callsAtOnce {
+	if held := b.heldMessages(); len(held) > maxConcurrentVisibilityChanges {
 		b.releaseUntilStalled(ctx, held)
 	}
 	b.received = nil
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	err := b.redriver.DeadLetters.Close(ctx)
-	if err != nil && b.redriver.HoldTime > 0 {
+	if err != nil && !b.redriver.commitsOffsets() {
 		return fmt.Errorf("some dead letters may stay hidden for up to %v: %w", b.redriver.HoldTime, err)
 	}
 	return err
@@ -111,7 +112,7 @@ func (b *DeadLetterBatch) releaseUntilStalled(ctx context.Context, messages []*q
 // delays only the rest of its own group.
 func callConcurrently(ctx context.Context, messages []*queue.Message, call func(*queue.Message)) {
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, callsAtOnce)
+	slots := make(chan struct{}, maxConcurrentVisibilityChanges)
 	for _, group := range splitByGroup(messages) {
 		slots <- struct{}{}
 		wg.Go(func() {
