@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
-// wantOnScreen runs f with standard error on a simulated terminal, and checks the lines that are visible a second later.
+// wantOnScreen runs f with standard error on a simulated terminal, and checks what is visible a second later.
 func wantOnScreen(t *testing.T, f func(a *app), want ...string) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
