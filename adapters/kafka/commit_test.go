@@ -236,7 +236,7 @@ func TestRecordsRunOnceAfterOffsetIsMoved(t *testing.T) {
 	}{
 		"offset moved back":      {func(x *fixture) { commit(x, 10) }, ""},
 		"offset past end of log": {func(x *fixture) { commit(x, 1000) }, "moved back"},
-		"some records expired":   {func(x *fixture) { commit(x, 10); x.expire(50) }, "from=10 to=50"},
+		"some records expired":   {func(x *fixture) { commit(x, 10); x.expire(50) }, "from_offset=10 to_offset=50"},
 		"all records expired":    {func(x *fixture) { x.expire(100) }, ""},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 func (s *Source) rewindPartition(old *assignedPartition, offset int64) *assignedPartition {
 	s.cfg.Logger.Warn("the position of a partition was moved back; "+
 		"reread messages are skipped only if their keys are stored",
-		"topic", old.topic, "partition", old.partition, "to", offset, "from", old.nextOffset())
+		"topic", old.topic, "partition", old.partition, "from_offset", old.nextOffset(), "to_offset", offset)
 	s.markRevoked(old)
 	p := s.newPartition(old.topicPartition)
 	p.tracker = offsets.New(-1, nil)
