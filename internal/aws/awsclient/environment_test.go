@@ -1,0 +1,30 @@
+package awsclient_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/claimonce/claimonce/internal/aws/awsclient"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+)
+
+func TestMFAAdviceNamesTheProfileForTheShell(t *testing.T) {
+	const role = "role_arn = arn:aws:iam::111111111111:role/ops\nsource_profile = base\n" +
+		"mfa_serial = arn:aws:iam::111111111111:mfa/ann\n"
+	const profiles = "[profile base]\naws_access_key_id = test\naws_secret_access_key = test\n" +
+		"[default]\n" + role + "[profile ops]\n" + role + "[profile ann's $team]\n" + role
+	file := filepath.Join(t.TempDir(), "config")
+	basetest.Must(t, os.WriteFile(file, []byte(profiles), 0o600))
+	for profile, quoted := range map[string]string{"": `'default'`, "ops": `'ops'`, "ann's $team": `'ann'\''s $team'`} {
+		t.Run(quoted, func(t *testing.T) {
+			basetest.SetIsolatedAWSEnv(t, map[string]string{"AWS_CONFIG_FILE": file, "AWS_PROFILE": profile})
+			_, _, err := awsclient.LoadConfig(t.Context(), "SQS")
+			want := `eval "$(aws configure export-credentials --profile ` + quoted + ` --format env)"`
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want advice to run %s", err, want)
+			}
+		})
+	}
+}
