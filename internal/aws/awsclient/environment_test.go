@@ -1,10 +1,13 @@
 package awsclient_test
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/config"
 
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
@@ -22,8 +25,8 @@ func TestMFAAdviceNamesTheProfileForTheShell(t *testing.T) {
 			basetest.SetIsolatedAWSEnv(t, map[string]string{"AWS_CONFIG_FILE": file, "AWS_PROFILE": profile})
 			_, _, err := awsclient.LoadConfig(t.Context(), "SQS")
 			want := `eval "$(aws configure export-credentials --profile ` + quoted + ` --format env)"`
-			if err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("got %v, want advice to run %s", err, want)
+			if !errors.Is(err, config.AssumeRoleTokenProviderNotSetError{}) || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want the SDK's error with advice to run %s", err, want)
 			}
 		})
 	}
