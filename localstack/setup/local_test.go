@@ -10,7 +10,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 // This test cannot run in parallel because it changes the working directory.
@@ -48,6 +51,37 @@ func TestLocalServesKafkaWithItsTopics(t *testing.T) {
 	if err := <-ended; err != nil {
 		t.Errorf("got %v after Ctrl-C, want nil", err)
 	}
+}
+
+func TestLocalBrokerHidesAnAbortedRecordAheadOfABacklog(t *testing.T) {
+	t.Parallel()
+	broker, err := serveKafka(options{kafka: "refunds,dead"})
+	basetest.Must(t, err)
+	defer broker.Close()
+	produceTransaction(t, broker.ListenAddrs(), "aborted", 1, kgo.TryAbort)
+	produceTransaction(t, broker.ListenAddrs(), "committed", 300, kgo.TryCommit) // 3 MB exceeds a worker's fetch.
+
+	source := kafka.Topic("refunds", kafka.Config{Brokers: broker.ListenAddrs(), Group: "g", DeadLetter: "dead"})
+	defer func() { basetest.Must(t, source.Close(t.Context())) }()
+	messages, err := source.Receive(t.Context(), 1)
+	basetest.Must(t, err)
+	basetest.WantEqual(t, "the key of the first record", string(messages[0].RecordKey), "committed")
+}
+
+// produceTransaction sends n records of 10 KB to partition 0 of the topic "refunds", each in its own uncompressed
+// batch, and then commits or aborts them.
+func produceTransaction(t *testing.T, brokers []string, key string, n int, end kgo.TransactionEndTry) {
+	t.Helper()
+	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.TransactionalID(key), kgo.ProducerLinger(0),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	basetest.Must(t, err)
+	defer client.Close()
+	basetest.Must(t, client.BeginTransaction())
+	for range n {
+		record := &kgo.Record{Topic: "refunds", Key: []byte(key), Value: make([]byte, 10_000)}
+		basetest.Must(t, client.ProduceSync(t.Context(), record).FirstErr())
+	}
+	basetest.Must(t, client.EndTransaction(t.Context(), end))
 }
 
 func TestInvalidKafkaFlagsAreRejected(t *testing.T) {
