@@ -61,6 +61,16 @@ func TestImportRecordsNewKeysAndReportsUnfinishedOnes(t *testing.T) {
 	})
 }
 
+// A list without the columns tenant and key has no header, so a column's name becomes its first key.
+func TestImportPreviewShowsTheFirstAndLastNewKeys(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		h.seed("done", true, nil)
+		h.input = "refund_id\n19\n17\n18\ndone\n"
+		wantTexts(t, h.exec("import -o refund -t acme --reason paid -", exitOK),
+			`The first new key is "refund_id"`, `The last new key is "18".`)
+	})
+}
+
 func TestImportAsTerminatedCoversAllKeysExceptCompletedOnes(t *testing.T) {
 	withCLI(t, func(t *testing.T, h *harness) {
 		h.seed("done", true, nil)
