@@ -1,0 +1,140 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/store"
+)
+
+// This file has the drills for a provider whose search lags during an outage.
+
+var errBreakerOpen = dedupe.Unavailable(errors.New("circuit breaker is open"))
+
+// A laggingBank ignores idempotency keys, and its search finds nothing during the outage.
+type laggingBank struct {
+	mu       sync.Mutex
+	down     bool
+	failures map[string][]error // each order's next responses during the outage; after those, the breaker is open
+	ledger   []ledgerEntry
+}
+
+type ledgerEntry struct{ id, order, downstreamKey string }
+
+func (b *laggingBank) pay(order, downstreamKey string) (id string, err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.down {
+		if len(b.failures[order]) == 0 {
+			return "", errBreakerOpen
+		}
+		err, b.failures[order] = b.failures[order][0], b.failures[order][1:]
+	}
+	if errors.Is(err, errRequestLost) {
+		return "", err
+	}
+	id = fmt.Sprint("re_", len(b.ledger)+1)
+	b.ledger = append(b.ledger, ledgerEntry{id, order, downstreamKey})
+	return id, err
+}
+
+func (b *laggingBank) find(_ context.Context, q reconcile.Query) (id string, found bool, _ error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	i := slices.IndexFunc(b.ledger, func(e ledgerEntry) bool { return e.downstreamKey == q.DownstreamKey })
+	if b.down || i < 0 {
+		return "", false, nil
+	}
+	return b.ledger[i].id, true, nil
+}
+
+// stopDuringLaggingSearch runs a worker during an outage, stops it, and lets the bank recover. The lookups have missed
+// one payment of the order "missed" and two of "repeated". They were right about "unpaid", and have not yet searched
+// for "recent".
+func (d *drill) stopDuringLaggingSearch() *laggingBank {
+	b := &laggingBank{down: true, failures: map[string][]error{
+		"missed": {errResponseLost}, "repeated": {errResponseLost, errResponseLost},
+		"unpaid": {errRequestLost}, "recent": {errResponseLost},
+	}}
+	d.deploy(func(c *consumer.Config) {
+		c.UnknownTimeout = time.Hour
+		c.Recovery = reconcile.Lookup(time.Minute, reconcile.Step("pay", b.find))
+		c.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ int) (string, error) {
+			return dedupe.Step(ctx, op, "pay", func(_ context.Context, key string) (string, error) {
+				return b.pay(op.Key().ID, key)
+			})
+		})
+	})
+	for _, order := range []string{"missed", "repeated", "unpaid"} {
+		d.send(order)
+	}
+	for range 5 { // Stop the worker between its runs, because emulating an idle worker's polls is slow.
+		d.work(briefRun)
+		time.Sleep(10 * time.Minute)
+	}
+	d.send("recent")
+	d.work(briefRun)
+	d.wantState(keyOf("missed"), store.StateRetryable)
+	d.wantState(keyOf("repeated"), store.StateRetryable)
+	d.wantState(keyOf("recent"), store.StateUnknown)
+	b.down = false
+	return b
+}
+
+// recordPayment follows the advice for an unexpected payment in docs/reconciliation.md.
+func (d *drill) recordPayment(order, id string) {
+	d.t.Helper()
+	d.exec("resolve "+order+" -o refund -t acme --step pay --provider-id "+id+" --reason booked --apply", exitOK)
+}
+
+// restartAndWantNoFurtherRepeat checks that every order completes, and that only the unpaid one is sent again.
+func (d *drill) restartAndWantNoFurtherRepeat(b *laggingBank) {
+	d.t.Helper()
+	d.drainQueue()
+	var paid []string
+	for _, e := range b.ledger {
+		paid = append(paid, e.order)
+		d.wantState(keyOf(e.order), store.StateCompleted)
+	}
+	slices.Sort(paid)
+	basetest.WantEqual(d.t, "payments", fmt.Sprint(paid), "[missed recent repeated repeated unpaid]")
+}
+
+func theStatementShowsMissedPayments(d *drill) {
+	b := d.stopDuringLaggingSearch()
+	statement := []string{"ID,Status,Reference"}
+	for _, e := range b.ledger {
+		statement = append(statement, e.id+",paid,"+e.downstreamKey)
+	}
+	d.argValues["statement.csv"] = d.linesFile("statement.csv", statement...)
+	d.argValues["2026-06-01"] = time.Now().UTC().Format(time.DateOnly)
+	d.argValues[exampleTime] = listTime()
+	rows := regexp.MustCompile(`(?m)^(?:unexpected|duplicate) +acme +refund +(\S+) +pay +(\S+)`)
+	for _, row := range rows.FindAllStringSubmatch(d.runMatching("compare", exitDiscrepancies), -1) {
+		d.recordPayment(row[1], row[2])
+	}
+	d.restartAndWantNoFurtherRepeat(b)
+}
+
+func theListShowsMissedPayments(d *drill) {
+	b := d.stopDuringLaggingSearch()
+	rows := regexp.MustCompile(`(?m)^acme +refund +(\S+)`)
+	for _, row := range rows.FindAllStringSubmatch(d.runAndExpect("list"), -1) {
+		inspection := d.exec("inspect "+row[1]+" -o refund -t acme", exitOK)
+		hasShownKey := func(e ledgerEntry) bool { return strings.Contains(inspection, e.downstreamKey) }
+		if i := slices.IndexFunc(b.ledger, hasShownKey); i >= 0 {
+			d.recordPayment(row[1], b.ledger[i].id)
+		}
+	}
+	d.restartAndWantNoFurtherRepeat(b)
+}
