@@ -117,10 +117,12 @@ func theStatementShowsMissedPayments(d *drill) {
 		statement = append(statement, e.id+",paid,"+e.downstreamKey)
 	}
 	d.argValues["statement.csv"] = d.linesFile("statement.csv", statement...)
-	d.argValues["2026-06-01"] = time.Now().UTC().Format(time.DateOnly)
+	d.argValues["2026-05-30"] = time.Now().AddDate(0, 0, -2).UTC().Format(time.DateOnly)
 	d.argValues[exampleTime] = listTime()
+	report := d.runMatching("compare", exitDiscrepancies)
+	d.wantAbsent(report, "inconclusive")
 	rows := regexp.MustCompile(`(?m)^(?:unexpected|duplicate) +acme +refund +(\S+) +pay +(\S+)`)
-	for _, row := range rows.FindAllStringSubmatch(d.runMatching("compare", exitDiscrepancies), -1) {
+	for _, row := range rows.FindAllStringSubmatch(report, -1) {
 		d.recordPayment(row[1], row[2])
 	}
 	d.restartAndWantNoFurtherRepeat(b)
