@@ -58,6 +58,24 @@ func (b *laggingBank) find(_ context.Context, q reconcile.Query) (id string, fou
 	return b.ledger[i].id, true, nil
 }
 
+// handler returns a handler that pays the bank in one step with the given name.
+func (b *laggingBank) handler(step string) consumer.Handler {
+	return consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ int) (string, error) {
+		return dedupe.Step(ctx, op, step, func(_ context.Context, key string) (string, error) {
+			return b.pay(op.Key().ID, key)
+		})
+	})
+}
+
+// workThroughLookups leaves time for two lookups of each payment, and for their retries. It stops the worker between
+// its runs, because emulating an idle worker's polls is slow.
+func (d *drill) workThroughLookups() {
+	for range 5 {
+		d.work(briefRun)
+		time.Sleep(10 * time.Minute)
+	}
+}
+
 // stopDuringLaggingSearch runs a worker during an outage, stops it, and lets the bank recover. The lookups have missed
 // one payment of the order "missed" and two of "repeated". They were right about "unpaid", and have not yet searched
 // for "recent".
@@ -69,19 +87,12 @@ func (d *drill) stopDuringLaggingSearch() *laggingBank {
 	d.deploy(func(c *consumer.Config) {
 		c.UnknownTimeout = time.Hour
 		c.Recovery = reconcile.Lookup(time.Minute, reconcile.Step("pay", b.find))
-		c.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ int) (string, error) {
-			return dedupe.Step(ctx, op, "pay", func(_ context.Context, key string) (string, error) {
-				return b.pay(op.Key().ID, key)
-			})
-		})
+		c.Handler = b.handler("pay")
 	})
 	for _, order := range []string{"missed", "repeated", "unpaid"} {
 		d.send(order)
 	}
-	for range 5 { // Stop the worker between its runs, because emulating an idle worker's polls is slow.
-		d.work(briefRun)
-		time.Sleep(10 * time.Minute)
-	}
+	d.workThroughLookups()
 	d.send("recent")
 	d.work(briefRun)
 	d.wantState(keyOf("missed"), store.StateRetryable)
@@ -110,8 +121,8 @@ func (d *drill) restartAndWantNoFurtherRepeat(b *laggingBank) {
 	basetest.WantEqual(d.t, "payments", fmt.Sprint(paid), "[missed recent repeated repeated unpaid]")
 }
 
-func theStatementShowsMissedPayments(d *drill) {
-	b := d.stopDuringLaggingSearch()
+// exportStatement makes the runbook's compare command read the bank's ledger as of now.
+func (d *drill) exportStatement(b *laggingBank) {
 	statement := []string{"ID,Status,Reference"}
 	for _, e := range b.ledger {
 		statement = append(statement, e.id+",paid,"+e.downstreamKey)
@@ -119,6 +130,11 @@ func theStatementShowsMissedPayments(d *drill) {
 	d.argValues["statement.csv"] = d.linesFile("statement.csv", statement...)
 	d.argValues["2026-05-30"] = time.Now().AddDate(0, 0, -2).UTC().Format(time.DateOnly)
 	d.argValues[exampleTime] = listTime()
+}
+
+func theStatementShowsMissedPayments(d *drill) {
+	b := d.stopDuringLaggingSearch()
+	d.exportStatement(b)
 	report := d.runMatching("compare", exitDiscrepancies)
 	d.wantAbsent(report, "inconclusive")
 	rows := regexp.MustCompile(`(?m)^(?:unexpected|duplicate) +acme +refund +(\S+) +pay +(\S+)`)
@@ -139,4 +155,27 @@ func theListShowsMissedPayments(d *drill) {
 		}
 	}
 	d.restartAndWantNoFurtherRepeat(b)
+}
+
+// Once Void has blocked a key and the retry has found the breaker open, the record no longer names the step, so compare
+// cannot derive the key of a loop's step by itself.
+func theFullStepNameShowsWhatVoidMissed(d *drill) {
+	const step = "pay/line-1"
+	b := &laggingBank{down: true, failures: map[string][]error{"missed": {errResponseLost}}}
+	d.deploy(func(c *consumer.Config) {
+		c.UnknownTimeout = time.Hour
+		c.Recovery = reconcile.Void(time.Minute, reconcile.Step("pay", b.find))
+		c.Handler = b.handler(step)
+	})
+	d.send("missed")
+	d.workThroughLookups()
+	b.down = false
+
+	d.exportStatement(b)
+	wantTexts(d.t, d.runMatching("compare", exitDiscrepancies), "\nno_record")
+	wantTexts(d.t, d.runMatching("compare", exitDiscrepancies, "--step", step), "\nunexpected", "missed")
+	d.exec("resolve missed -o refund -t acme --skip-steps --reason booked --apply", exitOK)
+	d.drainQueue()
+	d.wantState(keyOf("missed"), store.StateCompleted)
+	basetest.WantEqual(d.t, "payments", len(b.ledger), 1)
 }
