@@ -1,0 +1,164 @@
+package rules
+
+import (
+	"slices"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/stdext/optionaltime"
+	"github.com/claimonce/claimonce/store"
+)
+
+// This file describes a burst of unknown outcomes, and the evidence that the provider's search has caught up with it.
+// burstcount.go notices a burst, and hold.go decides what follows for a record.
+
+// A Burst is the latest period in which many of an operation's calls ended with unknown outcomes. The processes of a
+// reconcile group share it as JSON.
+//
+// Invariants:
+//   - The time fields never move backward, so copies can be combined in any order with [Burst.Merge].
+//   - Every control belongs to Step. Each list is sorted by time, and is replaced rather than modified.
+type Burst struct {
+	Since    time.Time `json:"since,omitzero"`
+	Last     time.Time `json:"last,omitzero"`      // the last failure that prolonged the burst
+	FailedAt time.Time `json:"failed_at,omitzero"` // like Last, but includes the failures of probes
+	Step     string    `json:"step,omitzero"`      // the step that fails most, without a loop's item
+
+	// During holds the last successes before Last. They reveal a search whose backlog is overtaken by new payments.
+	During []Control `json:"during,omitzero"`
+	After  []Control `json:"after,omitzero"` // the first successes after Last
+	// Retried holds successful retries of the burst's own payments. Unlike the other controls, they cannot come from a
+	// bank or tenant that was healthy all along.
+	Retried []Control `json:"retried,omitzero"`
+	Recent  Control   `json:"recent,omitzero"` // renewed regularly, in case the burst never ends
+
+	ShownDuring time.Time `json:"shown_during,omitzero"` // the At of the newest control in During that was found
+	Shown       time.Time `json:"shown,omitzero"`        // the same for any control
+	Cleared     time.Time `json:"cleared,omitzero"`      // the same for Retried; the search has caught up to this time
+
+	Probes []time.Time `json:"probes,omitzero"` // when each probe since FailedAt was released
+}
+
+// A Control is a call that is known to have succeeded, so a search that has caught up must find it.
+type Control struct {
+	Key  store.Key `json:"key"`
+	Step string    `json:"step"`
+	At   time.Time `json:"at"` // no later than the call
+}
+
+// maxControls limits each list of controls. One would not do, because a payment that the bank later returns is never
+// found.
+const maxControls = 3
+
+// A Pace is the unit of all waits after a burst. It is a minute, except in tests and demos.
+type Pace time.Duration
+
+// PaceOf returns the pace for a configuration. It shrinks only if both settings are short, and then faster than they
+// do, so that a test whose payments all fail is not slowed down by probing them one at a time.
+func PaceOf(lease, maxLatency time.Duration) Pace {
+	share := min(lease.Minutes()+maxLatency.Minutes(), 1)
+	return Pace(share * share * float64(time.Minute))
+}
+
+// Minutes returns n minutes at this pace.
+func (p Pace) Minutes(n float64) time.Duration { return time.Duration(n * float64(p)) }
+
+// These durations are in minutes, at a [Pace].
+const (
+	lateShare     = 1  // how long after Last a failure may be missing from a shared Burst
+	quietPeriod   = 2  // how long after Last a burst is over, and the time between probes
+	mergeGap      = 5  // bursts that are closer together count as one
+	renewalPeriod = 10 // how often Recent is renewed
+	// longestWait is how long an outcome waits for evidence that may never come. Stripe documents that its search can
+	// be up to an hour behind during an outage: https://docs.stripe.com/search#data-freshness
+	longestWait = 60
+)
+
+// IsOpen reports whether there has been a burst that the search is not known to have caught up with.
+func (b Burst) IsOpen() bool { return !b.Last.IsZero() && !b.Cleared.After(b.Last) }
+
+// Includes reports whether rec's operation began before the burst ended. That takes in older operations, because a
+// failing search can hide payments from before the outage.
+func (b Burst) Includes(rec *store.Record, p Pace) bool {
+	return !b.Last.IsZero() && rec.CreatedAt.Sub(b.Last) <= p.Minutes(lateShare)
+}
+
+// Merge returns everything that b and other know about the latest burst.
+func (b Burst) Merge(other Burst, p Pace) Burst {
+	if other.Last.After(b.Last) {
+		b, other = other, b
+	}
+	if b.Since.Sub(other.FailedAt) < p.Minutes(mergeGap) {
+		b.Since = optionaltime.Earliest(b.Since, other.Since)
+	}
+	b.FailedAt = later(b.FailedAt, other.FailedAt)
+	b.ShownDuring = later(b.ShownDuring, other.ShownDuring)
+	b.Shown = later(b.Shown, other.Shown)
+	b.Cleared = later(b.Cleared, other.Cleared)
+
+	b.During = lastN(b.controlsAfter(b.Since, b.During, other.During), maxControls)
+	b.Retried = lastN(b.controlsAfter(later(b.Since, b.Cleared), b.Retried, other.Retried), maxControls)
+	after := b.controlsAfter(b.Last, b.After, other.After)
+	b.After = after[:min(len(after), maxControls)]
+	if other.Recent.At.After(b.Recent.At) {
+		b.Recent = other.Recent
+	}
+
+	probes := slices.DeleteFunc(slices.Concat(b.Probes, other.Probes), b.FailedAt.After)
+	slices.SortFunc(probes, time.Time.Compare)
+	b.Probes = lastN(slices.CompactFunc(probes, time.Time.Equal), maxUnansweredProbes)
+	return b
+}
+
+// controlsAfter returns the distinct controls of b.Step that are later than t, oldest first.
+func (b Burst) controlsAfter(t time.Time, lists ...[]Control) (controls []Control) {
+	for _, c := range slices.Concat(lists...) {
+		isSame := func(o Control) bool { return o.Key == c.Key }
+		if c.At.After(t) && stepKind(c.Step) == b.Step && !slices.ContainsFunc(controls, isSame) {
+			controls = append(controls, c)
+		}
+	}
+	slices.SortStableFunc(controls, func(x, y Control) int { return x.At.Compare(y.At) })
+	return controls
+}
+
+// WithShown returns b after a search has found c, one of the controls that [Burst.Judge] asked for.
+func (b Burst) WithShown(c Control, p Pace) Burst {
+	news := Burst{Shown: c.At}
+	isSame := func(o Control) bool { return o.Key == c.Key }
+	if slices.ContainsFunc(b.During, isSame) {
+		news.ShownDuring = c.At
+	}
+	if slices.ContainsFunc(b.Retried, isSame) {
+		news.Cleared = c.At
+	}
+	return b.Merge(news, p)
+}
+
+// HasShownMoreThan reports whether b has evidence that an earlier copy of it lacks.
+func (b Burst) HasShownMoreThan(earlier Burst) bool {
+	return b.Shown.After(earlier.Shown) || b.ShownDuring.After(earlier.ShownDuring) || b.Cleared.After(earlier.Cleared)
+}
+
+// WithProbe returns b after a probe was released.
+func (b Burst) WithProbe(now time.Time, p Pace) Burst {
+	return b.Merge(Burst{Probes: []time.Time{now}}, p)
+}
+
+// WithFailedProbe returns b after a probe's retry, or the search that precedes it, has failed. That does not prolong
+// the burst, because a few payments that can never succeed must not hold every later unknown outcome.
+func (b Burst) WithFailedProbe(now time.Time, p Pace) Burst { return b.Merge(Burst{FailedAt: now}, p) }
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}
+
+// lastN returns the last n elements of s, or nil if s is empty.
+func lastN[T any](s []T, n int) []T {
+	if len(s) == 0 {
+		return nil
+	}
+	return s[max(len(s)-n, 0):]
+}
