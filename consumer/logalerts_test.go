@@ -46,7 +46,7 @@ func TestStuckPaymentIsLoggedEveryMinuteAfterARestart(t *testing.T) {
 	})
 }
 
-// Five operations fail, and the first two are tolerated.
+// Four operations fail, which is too few for a burst, and the first two are tolerated.
 func TestEachFailingOperationIsLoggedOnce(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -54,17 +54,17 @@ func TestEachFailingOperationIsLoggedOnce(t *testing.T) {
 		maxLatency time.Duration
 		want       int
 	}{
-		"not committed":             {errBankBusy, time.Minute, 3},
-		"unavailable":               {dedupe.Unavailable(errPlain), time.Minute, 3},
-		"timeouts":                  {context.DeadlineExceeded, 2 * time.Minute, 3},
-		"timeouts and slow lookups": {context.DeadlineExceeded, 15 * time.Minute, 3},
+		"not committed":             {errBankBusy, time.Minute, 2},
+		"unavailable":               {dedupe.Unavailable(errPlain), time.Minute, 2},
+		"timeouts":                  {context.DeadlineExceeded, 2 * time.Minute, 2},
+		"timeouts and slow lookups": {context.DeadlineExceeded, 15 * time.Minute, 2},
 		"declined":                  {dedupe.Permanent(errPlain), time.Minute, 0},
 		"postponed":                 {dedupe.RetryAfter(errBankBusy, time.Minute), time.Minute, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			withDeployEnv(t, func(t *testing.T, s *deployEnv) {
-				for i := range 5 {
+				for i := range 4 {
 					sendTo(s.queue, fmt.Sprint("refund-", i), `{}`)
 				}
 				log := &logBuffer{}

@@ -325,7 +325,8 @@ func (r *testReconciler) countsFrom(first int) (c counts, next int) {
 		reconcile.KindDiscarded: &c.Discarded, reconcile.KindGivenUp: &c.GivenUp,
 		reconcile.KindNeedsAttention: &c.Listed,
 		reconcile.KindSent:           &c.Sent, reconcile.KindNotSent: &c.NotSent, reconcile.KindError: &c.Errors,
-		reconcile.KindScanLate: new(int64),
+		reconcile.KindScanLate: new(int64), reconcile.KindHeld: new(int64),
+		reconcile.KindLongBurst: new(int64), reconcile.KindSearchLagging: new(int64),
 	}
 	for _, e := range r.events[first:] {
 		switch resolved := e.Kind == reconcile.KindResolved; {

@@ -156,7 +156,8 @@ func (c *BurstCounter) countOther(a Attempt, now time.Time, p Pace) (changed boo
 	var news Burst
 	// Without an earlier unknown outcome, or before the burst is over, a success may be a healthy bank's.
 	isProbe := a.IsRetry() && b.Includes(a.Ended, p) && control.At.Sub(b.Last) >= p.Minutes(quietPeriod)
-	if isProbe && len(b.controlsAfter(b.Last, b.Retried)) < maxControls {
+	retried := b.controlsAfter(b.Last, b.Retried)
+	if isProbe && (len(retried) < maxControls || AreOverdue(retried, a.Claimed, now, 0)) {
 		news.Retried, changed = []Control{control}, true
 	}
 	if len(b.After) < maxControls && control.At.After(b.Last) {

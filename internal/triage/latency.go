@@ -33,6 +33,8 @@ func (c *Client) DescribeSearchTime(rec store.Record) string {
 	switch t := c.SearchableAt(rec); {
 	case c.isTooEarlyToSearch(rec):
 		return "The provider may not show the last request until " + formatTime(t) + ", so search after that time."
+	case rules.IsHeld(&rec): // The preview of a decision has the warning.
+		return ""
 	case !t.IsZero():
 		return "Trust an empty search result only if you ran the search after " + formatTime(t) + "."
 	case !hasUnknownLatency(rec):
@@ -69,6 +71,10 @@ func warnOfLatestAttempt(recs []store.Record) []string {
 func (c *Client) fitAdviceToSearchTime(a *OperatorAdvice, rec store.Record) {
 	asksProvider := rec.State != store.StateRetryable || NeedsProviderCheck(rec)
 	if len(a.Suggestions) == 0 || !asksProvider {
+		return
+	}
+	if rules.IsHeld(&rec) && !c.isTooEarlyToSearch(rec) {
+		a.addText(heldWarning)
 		return
 	}
 	a.addText(c.DescribeSearchTime(rec))

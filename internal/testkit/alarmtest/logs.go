@@ -3,6 +3,8 @@ package alarmtest
 import (
 	"bytes"
 	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -11,28 +13,44 @@ import (
 
 // A LogGroup applies the Terraform module's metric filters to the log events written to it, one event per Write.
 type LogGroup struct {
-	terms map[string]string // keyed by metric name
+	filters []metricFilter
 
 	mu      sync.Mutex
 	pending SamplesByMetric
 }
 
-var singleTerm = regexp.MustCompile(`^\w+$`)
+// A metricFilter matches the events that contain all of its terms, except those with a leading minus sign, which must
+// be absent. https://docs.aws.amazon.com/AmazonCloudWatch/latest/logs/FilterAndPatternSyntax.html
+type metricFilter struct {
+	terms  []string
+	metric string
+	value  float64
+}
 
-// NewLogGroup returns a log group with the filters in log_alarms.tf. Each filter must count a single term.
+func (f metricFilter) matches(event []byte) bool {
+	return !slices.ContainsFunc(f.terms, func(term string) bool {
+		text, excluded := strings.CutPrefix(term, "-")
+		return bytes.Contains(event, []byte(text)) == excluded
+	})
+}
+
+var plainTerms = regexp.MustCompile(`^\w+( -?\w+)*$`)
+
+// NewLogGroup returns a log group with the filters in log_alarms.tf. Each pattern must be a list of plain terms.
 func NewLogGroup(t *testing.T) *LogGroup {
 	t.Helper()
 	p := terraformAlarmParser{t: t}
-	g := &LogGroup{terms: map[string]string{}, pending: SamplesByMetric{}}
+	g := &LogGroup{pending: SamplesByMetric{}}
 	for _, b := range parseHCLFile(t, "log_alarms.tf").blocks {
 		if !strings.Contains(b.header, `"aws_cloudwatch_log_metric_filter"`) {
 			continue
 		}
-		term, metric := p.stringArgument(b, "pattern"), b.blocks[0]
-		if !singleTerm.MatchString(term) || p.stringArgument(metric, "value") != "1" {
-			t.Fatalf("%s: want a filter that counts a single term", b.name)
+		pattern, metric := p.stringArgument(b, "pattern"), b.blocks[0]
+		value, err := strconv.ParseFloat(p.stringArgument(metric, "value"), 64)
+		if !plainTerms.MatchString(pattern) || err != nil {
+			t.Fatalf("%s: want a filter with plain terms and a constant value", b.name)
 		}
-		g.terms[p.stringArgument(metric, "name")] = term
+		g.filters = append(g.filters, metricFilter{strings.Fields(pattern), p.stringArgument(metric, "name"), value})
 	}
 	return g
 }
@@ -40,9 +58,9 @@ func NewLogGroup(t *testing.T) *LogGroup {
 func (g *LogGroup) Write(event []byte) (int, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for metric, term := range g.terms {
-		if bytes.Contains(event, []byte(term)) {
-			g.pending.Add(metric, time.Now(), 1)
+	for _, f := range g.filters {
+		if f.matches(event) {
+			g.pending.Add(f.metric, time.Now(), f.value)
 		}
 	}
 	return len(event), nil
