@@ -167,6 +167,8 @@ func recordInState(name string, key dedupe.Key) store.Record {
 		rec.UnknownEffect = store.UnknownEffectOpen
 	case "reconciling":
 		rec.Reconcile.Until = now.Add(time.Minute)
+	case "held after an outage":
+		rec.Reconcile = store.ReconcileLease{Owner: "hold", Until: now.Add(time.Minute)}
 	case "messages not sent":
 		rec.Outbox.Count = 1
 	case "last step declined":

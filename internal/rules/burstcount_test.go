@@ -1,0 +1,142 @@
+package rules_test
+
+import (
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A countedProcess feeds attempts to a counter, a second apart.
+type countedProcess struct {
+	rules.BurstCounter
+
+	now      time.Time
+	attempts int
+}
+
+// play counts one attempt for each character, and returns the burst:
+//
+//	.  a success                          x  an unknown outcome    f  the same in the step "fee"
+//	R  a payment from noon now succeeds   r  it is unknown again   u  Unavailable
+//	-  no attempt, but three minutes pass
+func (p *countedProcess) play(script string) rules.Burst {
+	for _, c := range script {
+		if p.now.IsZero() {
+			p.now = noon
+		}
+		if p.now = p.now.Add(time.Second); c == '-' {
+			p.now = p.now.Add(3 * time.Minute)
+			continue
+		}
+		p.attempts++
+		claimed := store.Record{
+			Key: store.Key{ID: fmt.Sprint(p.attempts)}, CreatedAt: p.now, Lease: store.Lease{ClaimedAt: p.now},
+			Recovery: store.Recovery{Mode: store.RerunUnlessStarted, MaxLatency: time.Minute},
+		}
+		if c == 'r' || c == 'R' {
+			claimed.CreatedAt, claimed.UnknownEffect = noon, store.UnknownEffectOpen
+		}
+		ended := claimed
+		switch c {
+		case '.', 'R':
+			ended.State, ended.Steps = store.StateCompleted, []store.Step{{Name: "pay/1", State: store.StepCompleted}}
+		case 'x', 'r':
+			ended.State, ended.Steps = store.StateUnknown, []store.Step{{Name: "pay/1", State: store.StepUnknown}}
+		case 'f':
+			ended.State, ended.Steps = store.StateUnknown, []store.Step{{Name: "fee", State: store.StepUnknown}}
+		}
+		p.Count(rules.Attempt{Claimed: &claimed, Ended: &ended, Unavailable: c == 'u'}, p.now, pace)
+	}
+	return p.Burst
+}
+
+func TestBurstNeedsFivePaymentsAndATenthOfTheCallsOrARun(t *testing.T) {
+	t.Parallel()
+	busy := strings.Repeat(".", 200)
+	for script, want := range map[string]bool{
+		"xxxx":                                 false,
+		"xxxxx":                                true,
+		"xrrrrrrrrr":                           false,
+		"uuuuuuuuuu":                           false,
+		"xxxx-----------x":                     false,
+		strings.Repeat("x.......", 6):          true,
+		strings.Repeat("x...............", 50): false,
+		busy + "xxxxx":                         true, // Twenty blocked groups make too few calls to reach a tenth.
+		busy + strings.Repeat("x.", 8):         true,
+	} {
+		if got := new(countedProcess).play(script).IsOpen(); got != want {
+			t.Errorf("%s: got a burst: %v, want %v", script, got, want)
+		}
+	}
+}
+
+func TestControlsAreTheSuccessesAroundTheEndOfTheBurst(t *testing.T) {
+	t.Parallel()
+	for script, want := range map[string]string{
+		"xxxxx....":      "[] [6 7 8] []",
+		"xxxxx.x.x..x.":  "[6 8] [13] []", // 10 and 11 may have come after the outage.
+		"xxxxxR":         "[] [6] []",     // The burst is not over, so this may be a healthy bank's retry.
+		"xxxxx.-R":       "[] [6 7] [7]",
+		"xxxxxf.":        "[] [7] []",
+		"xfffff.":        "[] [] []", // A success in another step proves nothing.
+		"xxxxx-RRRR":     "[] [6 7 8] [6 7 8]",
+		"xxxxx-RRR-R":    "[] [6 7 8] [7 8 9]", // An operator's retry replaces a control that stays invisible.
+		"xxxxx.-R--xxxx": "[] [] []",
+	} {
+		b := new(countedProcess).play(script)
+		if got := fmt.Sprint(idsOf(b.During), idsOf(b.After), idsOf(b.Retried)); got != want {
+			t.Errorf("%s: got %s during, after and retried, want %s", script, got, want)
+		}
+	}
+}
+
+func idsOf(controls []rules.Control) (ids []string) {
+	for _, c := range controls {
+		ids = append(ids, c.Key.ID)
+	}
+	return ids
+}
+
+func TestFailureProlongsTheBurstOnlyIfManyCallsFailOrNoneSucceeds(t *testing.T) {
+	t.Parallel()
+	for script, prolongs := range map[string]bool{
+		"xxxxx-r": true, "xxxxx-u": true, "xxxxx.-x": true,
+		"xxxxx.-r":                               false, // These payments may never succeed.
+		"xxxxx" + strings.Repeat(".", 100) + "x": false,
+	} {
+		p := new(countedProcess)
+		if got := p.play(script).Last.Equal(p.now); got != prolongs {
+			t.Errorf("%s: got a longer burst: %v, want %v", script, got, prolongs)
+		}
+	}
+}
+
+func TestClearedBurstResumesOnlyIfManyCallsFailAgain(t *testing.T) {
+	t.Parallel()
+	for script, want := range map[string]bool{"x": false, "rrrr": false, "rrrrr": true} {
+		p := new(countedProcess)
+		b := p.play("xxxxxxxxxx.-R")
+		p.Learn(b.WithShown(b.Retried[0], pace), pace)
+		if got := p.play(script).IsOpen(); got != want {
+			t.Errorf("%s: got an open burst: %v, want %v", script, got, want)
+		}
+	}
+}
+
+func TestBurstsMergeInEitherOrder(t *testing.T) {
+	t.Parallel()
+	first := new(countedProcess).play("xxxxx.x.x.-R").WithProbe(minute(3), pace)
+	second := (&countedProcess{now: minute(2), attempts: 100}).play("xxxxx.")
+	got := first.Merge(second, pace)
+	if other := second.Merge(first, pace); !reflect.DeepEqual(got, other) {
+		t.Errorf("got %+v and %+v, want the same", got, other)
+	}
+	if !got.Since.Equal(first.Since) || !got.Last.Equal(second.Last) || !reflect.DeepEqual(got.Merge(got, pace), got) {
+		t.Errorf("got %+v, want one burst that spans both", got)
+	}
+}
