@@ -85,8 +85,8 @@ func withOutage(t *testing.T, recoveryFor func(reconcile.LookupFunc) dedupe.Reco
 	synctest.Test(t, func(t *testing.T) {
 		o := &outage{t: t, bank: newBank(), records: &burstStore{Store: memstore.New()}}
 		recovery := recoveryFor(func(ctx context.Context, q reconcile.Query) (string, bool, error) {
-			id, found, err := o.bank.lookup(ctx, q)
-			return id, found && !o.frozen.Load(), err
+			_, found, err := o.bank.lookup(ctx, q)
+			return "paid", found && !o.frozen.Load(), err
 		})
 		o.client = newClient(t, o.records, recovery)
 		o.r = newTestReconciler(t, o.client, recovery, config{
@@ -175,24 +175,52 @@ func TestHealthySearchEndsAHoldWithinMinutesAndFoundCountsAtOnce(t *testing.T) {
 	})
 }
 
-func TestOperatorsRetryReplacesAControlThatNeverAppears(t *testing.T) {
+func TestOperatorsRetryReplacesAProbeThatNeverAppears(t *testing.T) {
 	t.Parallel()
-	hidesControl := func(find reconcile.LookupFunc) dedupe.Recovery {
+	var probe atomic.Pointer[dedupe.Key]
+	hidesProbe := func(find reconcile.LookupFunc) dedupe.Recovery {
 		return lookupRecovery(func(ctx context.Context, q reconcile.Query) (string, bool, error) {
 			id, found, err := find(ctx, q)
-			return id, found && q.OperationKey != keyOf("returned"), err
+			return id, found && (probe.Load() == nil || q.OperationKey != *probe.Load()), err
 		})
 	}
-	withOutage(t, hidesControl, func(o *outage) {
+	withOutage(t, hidesProbe, func(o *outage) {
 		o.fail()
-		pay(o.t, o.client, o.bank, "returned")
+		time.Sleep(2 * time.Minute)
+		_, err := o.r.RunOnce(o.t.Context())
+		basetest.Must(o.t, err)
+		var held store.Record
+		for id := range burstSize {
+			if rec := recordOf(o.t, o.client, id); rec.State == store.StateRetryable {
+				probe.Store(&rec.Key)
+			} else if rules.IsHeld(&rec) {
+				held = rec
+			}
+		}
 		o.run(30 * time.Minute)
-		o.wantHeld(burstSize / 2)
-		_, err := engine.FromClient(o.client).ApplyEvent(o.t.Context(), recordOf(o.t, o.client, 0),
+		o.wantHeld(burstSize/2 - 1)
+		held, err = engine.FromClient(o.client).Load(o.t.Context(), held.Key)
+		basetest.Must(o.t, err)
+		_, err = engine.FromClient(o.client).ApplyEvent(o.t.Context(), held,
 			rules.Resolve{To: store.StateRetryable, Operator: "ann"})
 		basetest.Must(o.t, err)
 		o.run(10 * time.Minute)
-		basetest.WantEqual(o.t, "payments", o.bank.payments(), burstSize+1)
+		basetest.WantEqual(o.t, "payments", o.bank.payments(), burstSize)
+	})
+}
+
+func TestProbesEarlierPaymentDoesNotVouchForItsRetry(t *testing.T) {
+	t.Parallel()
+	findsAnotherPayment := func(find reconcile.LookupFunc) dedupe.Recovery {
+		return lookupRecovery(func(ctx context.Context, q reconcile.Query) (string, bool, error) {
+			_, found, err := find(ctx, q)
+			return "an earlier payment", found, err
+		})
+	}
+	withOutage(t, findsAnotherPayment, func(o *outage) {
+		o.fail()
+		o.run(5 * time.Minute) // time for two probes
+		o.wantHeld(burstSize/2 - 2)
 	})
 }
 

@@ -36,12 +36,12 @@ const AlertFailing = "ClaimonceOperationsFailing"
 type BurstTracker struct {
 	key store.Key // of the shared record
 
-	syncing   contextMutex // allows one exchange with the store at a time
-	searching contextMutex // allows one search for controls at a time, and guards missedAt
-	missedAt  time.Time
+	syncing   contextMutex         // allows one exchange with the store at a time
+	searching contextMutex         // allows one search for controls at a time, and guards missedAt
+	missedAt  map[string]time.Time // by step
 
 	mu       sync.Mutex // guards the fields below it
-	counter  rules.BurstCounter
+	counters rules.BurstCounters
 	unshared bool
 	sharedAt time.Time            // when an attempt last tried to share its news
 	readAt   time.Time            // when the shared record was last read
@@ -65,17 +65,20 @@ func (eng *Engine) BurstTracker(operation, group string) *BurstTracker {
 	if t == nil {
 		// The key looks like a checkpoint's, so the same permissions cover it and the tools leave it out.
 		id := fmt.Sprintf("%s-burst-%.8x", CheckpointFingerprint, sha256.Sum256([]byte(group)))
-		t = &BurstTracker{key: store.Key{Operation: operation, ID: id}, lastAt: map[string]time.Time{}}
+		t = &BurstTracker{
+			key: store.Key{Operation: operation, ID: id}, counters: rules.BurstCounters{},
+			missedAt: map[string]time.Time{}, lastAt: map[string]time.Time{},
+		}
 		all.byGroup[[2]string{operation, group}] = t
 	}
 	return t
 }
 
-// Burst returns what this process knows, without reading the store.
-func (t *BurstTracker) Burst() rules.Burst {
+// Bursts returns what this process knows, without reading the store.
+func (t *BurstTracker) Bursts() rules.Bursts {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.counter.Burst
+	return t.counters.Bursts()
 }
 
 // Due reports whether it is time for the named report, which is repeated once a minute.
@@ -89,12 +92,14 @@ func (t *BurstTracker) Due(report string) bool {
 	return true
 }
 
-// NoteProgress notes that a reconciler has held or resolved rec, if it is one of the burst's records.
+// NoteProgress notes that a reconciler has held or resolved rec, if it is one of a burst's records.
 func (t *BurstTracker) NoteProgress(rec *store.Record, now time.Time, p rules.Pace) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.counter.Burst.Includes(rec, p) {
-		t.progressAt = now
+	for _, c := range t.counters {
+		if c.Burst.Includes(rec, p) {
+			t.progressAt = now
+		}
 	}
 }
 
@@ -117,12 +122,12 @@ func (op *Operation) countAttempt(ctx context.Context, r *RunResult) {
 	t, p := eng.BurstTracker(op.key.Operation, claimed.Recovery.ReconcileGroup), eng.Pace()
 	attempt := rules.Attempt{Claimed: claimed, Ended: &r.Record, Unavailable: r.Unavailable}
 	if attempt.IsRetry() { // It may be a probe, in a burst that this process has not heard of.
-		_, _ = eng.LoadBurst(ctx, t)
+		eng.LoadBursts(ctx, t)
 	}
 	now := eng.Now().UTC().Truncate(time.Millisecond)
 
 	t.mu.Lock()
-	changed := t.counter.Count(attempt, now, p)
+	changed := t.counters.Count(attempt, now, p)
 	t.unshared = t.unshared || changed
 	// A probe's result can't wait, because no further attempt may come to share it.
 	isUrgent := changed && attempt.IsRetry() && !r.Unavailable
@@ -133,7 +138,7 @@ func (op *Operation) countAttempt(ctx context.Context, r *RunResult) {
 	t.mu.Unlock()
 
 	if share {
-		eng.UpdateBurst(ctx, t, func(b rules.Burst) (rules.Burst, bool) { return b, true })
+		eng.exchangeBursts(ctx, t, func(rules.Bursts) bool { return true })
 	}
 }
 
@@ -142,46 +147,45 @@ func saysNothingOfProvider(err error) bool {
 	return interrupted || isPanic(err)
 }
 
-// LoadBurst returns the burst, after reading the shared record unless it has just been read. If that fails, it returns
-// what this process knows, along with the error.
-func (eng *Engine) LoadBurst(ctx context.Context, t *BurstTracker) (rules.Burst, error) {
-	ctx, cancel := detachedctx.WithTimeout(httpretryguard.WithoutGuard(ctx), burstStoreTimeout)
-	defer cancel()
-	if err := t.syncing.lock(ctx); err != nil {
-		return t.Burst(), err
-	}
-	defer t.syncing.unlock()
-	t.mu.Lock()
-	isFresh, unshared := time.Since(t.readAt) < eng.Pace().Minutes(burstReadInterval), t.unshared
-	t.mu.Unlock()
-	if isFresh {
-		return t.Burst(), nil
-	}
-	_, err := eng.syncBurst(ctx, t, func(b rules.Burst) (rules.Burst, bool) { return b, unshared })
-	return t.Burst(), err
+// LoadBursts returns the bursts, after reading the shared record unless it has just been read. If that fails, it
+// returns what this process knows.
+func (eng *Engine) LoadBursts(ctx context.Context, t *BurstTracker) rules.Bursts {
+	eng.exchangeBursts(ctx, t, nil)
+	return t.Bursts()
 }
 
-// A BurstEdit returns a changed copy of a burst, or false to leave it as it is. It may be called several times.
-type BurstEdit func(rules.Burst) (rules.Burst, bool)
+// UpdateBurst applies edit to the latest burst of a step, and reports whether edit accepted it. edit may be called
+// several times. If the store fails, only this process learns of the change.
+func (eng *Engine) UpdateBurst(
+	ctx context.Context, t *BurstTracker, step string, edit func(rules.Burst) (rules.Burst, bool),
+) (applied bool) {
+	return eng.exchangeBursts(ctx, t, func(all rules.Bursts) (ok bool) {
+		all[step], ok = edit(all[step])
+		return ok
+	})
+}
 
-// UpdateBurst applies edit to the latest burst, and reports whether it did. If the store fails, only this process
-// learns of the change.
-func (eng *Engine) UpdateBurst(ctx context.Context, t *BurstTracker, edit BurstEdit) (applied bool) {
+// exchangeBursts merges the shared record into what this process knows, and writes the result back if edit returns
+// true. Without an edit, it writes only if there is news, and does nothing if the record has just been read.
+func (eng *Engine) exchangeBursts(ctx context.Context, t *BurstTracker, edit func(rules.Bursts) bool) (applied bool) {
 	ctx, cancel := detachedctx.WithTimeout(httpretryguard.WithoutGuard(ctx), burstStoreTimeout)
 	defer cancel()
 	if t.syncing.lock(ctx) != nil {
 		return false
 	}
 	defer t.syncing.unlock()
-	applied, _ = eng.syncBurst(ctx, t, edit)
-	return applied
-}
-
-// syncBurst merges the shared record into what this process knows, and writes the result back if edit accepts it. The
-// caller must hold t.syncing.
-func (eng *Engine) syncBurst(ctx context.Context, t *BurstTracker, edit BurstEdit) (applied bool, err error) {
+	if edit == nil {
+		t.mu.Lock()
+		isFresh, unshared := time.Since(t.readAt) < eng.Pace().Minutes(burstReadInterval), t.unshared
+		t.mu.Unlock()
+		if isFresh {
+			return false
+		}
+		edit = func(rules.Bursts) bool { return unshared }
+	}
+	var err error
 	for range maxWriteTries {
-		if applied, err = eng.trySyncBurst(ctx, t, edit); !errors.Is(err, store.ErrConflict) {
+		if applied, err = eng.tryExchangeBursts(ctx, t, edit); !errors.Is(err, store.ErrConflict) {
 			break
 		}
 	}
@@ -190,18 +194,20 @@ func (eng *Engine) syncBurst(ctx context.Context, t *BurstTracker, edit BurstEdi
 			"those that it has seen itself; check its access to the key", "operation", t.key.Operation,
 			"record_id", t.key.ID, "err", err)
 	}
-	return applied, err
+	return applied
 }
 
-func (eng *Engine) trySyncBurst(ctx context.Context, t *BurstTracker, edit BurstEdit) (applied bool, _ error) {
+func (eng *Engine) tryExchangeBursts(
+	ctx context.Context, t *BurstTracker, edit func(rules.Bursts) bool,
+) (applied bool, _ error) {
 	stored, err := eng.LoadCheckpoint(ctx, t.key)
-	p := eng.Pace()
 	t.mu.Lock()
 	if err == nil {
-		t.counter.Learn(eng.decodeBurst(stored), p)
+		eng.learnLocked(t, decodeBursts(stored))
 		t.readAt = time.Now()
 	}
-	next, applied := edit(t.counter.Burst)
+	next := t.counters.Bursts()
+	applied = edit(next)
 	t.unshared = t.unshared && !applied
 	t.mu.Unlock()
 	if !applied {
@@ -219,42 +225,37 @@ func (eng *Engine) trySyncBurst(ctx context.Context, t *BurstTracker, edit Burst
 	if errors.Is(err, store.ErrConflict) {
 		return false, err
 	}
-	t.counter.Learn(next, p)
+	eng.learnLocked(t, next)
 	return true, err
 }
 
-// decodeBurst ignores a body that is unreadable, or that comes from a clock so fast that it would hold or release
-// everything for hours. The next write replaces it.
-func (eng *Engine) decodeBurst(stored store.Record) (b rules.Burst) {
+// learnLocked ignores a burst from a clock so fast that it would hold or release everything for hours.
+func (eng *Engine) learnLocked(t *BurstTracker, all rules.Bursts) {
 	const maxClockError = 10 * time.Minute
 	limit := eng.LaterNow().Add(maxClockError)
-	if stored.Result == nil || json.Unmarshal(stored.Result.Body, &b) != nil ||
-		b.FailedAt.After(limit) || b.Shown.After(limit) {
-		return rules.Burst{}
-	}
-	return b
-}
-
-// SearchForControls calls finds for each control until it returns true, and records that the search has shown that
-// one. Thousands of records may ask for the same controls at once, so it does nothing soon after a search that failed,
-// or if another search has changed the burst since the caller judged it. It reports whether it missed all of them.
-func (eng *Engine) SearchForControls(
-	ctx context.Context, t *BurstTracker, judged rules.Burst, controls []rules.Control, finds func(rules.Control) bool,
-) (missed bool) {
-	if t.searching.lock(ctx) != nil {
-		return false
-	}
-	defer t.searching.unlock()
-	p := eng.Pace()
-	if time.Since(t.missedAt) < p.Minutes(burstSearchPause) || t.Burst().HasShownMoreThan(judged) {
-		return false
-	}
-	for _, c := range controls {
-		if finds(c) {
-			eng.UpdateBurst(ctx, t, func(b rules.Burst) (rules.Burst, bool) { return b.WithShown(c, p), true })
-			return false
+	for step, b := range all {
+		if b.FailedAt.Before(limit) && b.Shown.Before(limit) {
+			t.counters.Of(step).Learn(b, eng.Pace())
 		}
 	}
-	t.missedAt = time.Now()
-	return true
+}
+
+// decodeBursts ignores a body that is unreadable. The next write replaces it.
+func decodeBursts(stored store.Record) (all rules.Bursts) {
+	if stored.Result == nil || json.Unmarshal(stored.Result.Body, &all) != nil {
+		return nil
+	}
+	return all
+}
+
+// SearchForControls calls search, which reports whether it has found a control. Thousands of records may ask for the
+// same controls at once, so the searches run one at a time, and pause after a miss.
+func (eng *Engine) SearchForControls(ctx context.Context, t *BurstTracker, step string, search func() (found bool)) {
+	if t.searching.lock(ctx) != nil {
+		return
+	}
+	defer t.searching.unlock()
+	if time.Since(t.missedAt[step]) >= eng.Pace().Minutes(burstSearchPause) && !search() {
+		t.missedAt[step] = time.Now()
+	}
 }

@@ -11,21 +11,20 @@ import (
 // This file describes a burst of unknown outcomes, and the evidence that the provider's search has caught up with it.
 // burstcount.go notices a burst, and hold.go decides what follows for a record.
 
-// A Burst is the latest period in which many of an operation's calls ended with unknown outcomes. The processes of a
-// reconcile group share it as JSON.
+// A Burst is the latest period in which many calls of one step ended with unknown outcomes. Each step has its own,
+// because steps may use different providers. The processes of a reconcile group share their bursts as JSON.
 //
 // Invariants:
 //   - The time fields never move backward, so copies can be combined in any order with [Burst.Merge].
-//   - Every control belongs to Step. Each list is sorted by time, and is replaced rather than modified.
+//   - Each list is sorted by time, and is replaced rather than modified.
 type Burst struct {
 	Since    time.Time `json:"since,omitzero"`
 	Last     time.Time `json:"last,omitzero"`      // the last failure that prolonged the burst
 	FailedAt time.Time `json:"failed_at,omitzero"` // like Last, but includes the failures of probes
-	Step     string    `json:"step,omitzero"`      // the step that fails most, without a loop's item
 
 	// During holds the last successes before Last. They reveal a search whose backlog is overtaken by new payments.
 	During []Control `json:"during,omitzero"`
-	After  []Control `json:"after,omitzero"` // the first successes after Last
+	After  []Control `json:"after,omitzero"` // the first successes after Last, other than retries
 	// Retried holds successful retries of the burst's own payments. Unlike the other controls, they cannot come from a
 	// bank or tenant that was healthy all along.
 	Retried []Control `json:"retried,omitzero"`
@@ -35,6 +34,8 @@ type Burst struct {
 	Shown       time.Time `json:"shown,omitzero"`        // the same for any control
 	Cleared     time.Time `json:"cleared,omitzero"`      // the same for Retried; the search has caught up to this time
 
+	Refuted time.Time `json:"refuted,omitzero"` // the At of the newest probe for which another payment was found
+
 	Probes []time.Time `json:"probes,omitzero"` // when each probe since FailedAt was released
 }
 
@@ -43,6 +44,8 @@ type Control struct {
 	Key  store.Key `json:"key"`
 	Step string    `json:"step"`
 	At   time.Time `json:"at"` // no later than the call
+	// IsRetry is true if an earlier request with the same key may have paid too, and could be found instead.
+	IsRetry bool `json:"is_retry,omitzero"`
 }
 
 // maxControls limits each list of controls. One would not do, because a payment that the bank later returns is never
@@ -52,11 +55,14 @@ const maxControls = 3
 // A Pace is the unit of all waits after a burst. It is a minute, except in tests and demos.
 type Pace time.Duration
 
-// PaceOf returns the pace for a configuration. It shrinks only if both settings are short, and then faster than they
-// do, so that a test whose payments all fail is not slowed down by probing them one at a time.
+// PaceOf returns the pace for a configuration. Only tests and demos expect a lookup within seconds. Their pace is much
+// faster than that, so that payments which all fail are not slowed down by probing them one at a time.
 func PaceOf(lease, maxLatency time.Duration) Pace {
-	share := min(lease.Minutes()+maxLatency.Minutes(), 1)
-	return Pace(share * share * float64(time.Minute))
+	const testLimit, speedup = 10 * time.Second, 20
+	if lease < testLimit && maxLatency < testLimit-lease {
+		return Pace((lease + maxLatency) / speedup)
+	}
+	return Pace(time.Minute)
 }
 
 // Minutes returns n minutes at this pace.
@@ -71,6 +77,8 @@ const (
 	// longestWait is how long an outcome waits for evidence that may never come. Stripe documents that its search can
 	// be up to an hour behind during an outage: https://docs.stripe.com/search#data-freshness
 	longestWait = 60
+	// longestHold is longestWait for a hold, which begins only when the first lookup is due.
+	longestHold = 55
 )
 
 // IsOpen reports whether there has been a burst that the search is not known to have caught up with.
@@ -94,10 +102,11 @@ func (b Burst) Merge(other Burst, p Pace) Burst {
 	b.ShownDuring = later(b.ShownDuring, other.ShownDuring)
 	b.Shown = later(b.Shown, other.Shown)
 	b.Cleared = later(b.Cleared, other.Cleared)
+	b.Refuted = later(b.Refuted, other.Refuted)
 
-	b.During = lastN(b.controlsAfter(b.Since, b.During, other.During), maxControls)
-	b.Retried = lastN(b.controlsAfter(later(b.Since, b.Cleared), b.Retried, other.Retried), maxControls)
-	after := b.controlsAfter(b.Last, b.After, other.After)
+	b.During = lastN(controlsAfter(b.Since, b.During, other.During), maxControls)
+	b.Retried = lastN(controlsAfter(later(b.Since, b.Cleared, b.Refuted), b.Retried, other.Retried), maxControls)
+	after := controlsAfter(b.Last, b.After, other.After)
 	b.After = after[:min(len(after), maxControls)]
 	if other.Recent.At.After(b.Recent.At) {
 		b.Recent = other.Recent
@@ -109,11 +118,11 @@ func (b Burst) Merge(other Burst, p Pace) Burst {
 	return b
 }
 
-// controlsAfter returns the distinct controls of b.Step that are later than t, oldest first.
-func (b Burst) controlsAfter(t time.Time, lists ...[]Control) (controls []Control) {
+// controlsAfter returns the distinct controls that are later than t, oldest first.
+func controlsAfter(t time.Time, lists ...[]Control) (controls []Control) {
 	for _, c := range slices.Concat(lists...) {
 		isSame := func(o Control) bool { return o.Key == c.Key }
-		if c.At.After(t) && stepKind(c.Step) == b.Step && !slices.ContainsFunc(controls, isSame) {
+		if c.At.After(t) && !slices.ContainsFunc(controls, isSame) {
 			controls = append(controls, c)
 		}
 	}
@@ -134,9 +143,14 @@ func (b Burst) WithShown(c Control, p Pace) Burst {
 	return b.Merge(news, p)
 }
 
+// WithRefuted returns b after the search for the probe c has found another payment. The probe had paid before its
+// retry, so the search may have come no further than that first payment, and another probe is needed.
+func (b Burst) WithRefuted(c Control, p Pace) Burst { return b.Merge(Burst{Refuted: c.At}, p) }
+
 // HasShownMoreThan reports whether b has evidence that an earlier copy of it lacks.
 func (b Burst) HasShownMoreThan(earlier Burst) bool {
-	return b.Shown.After(earlier.Shown) || b.ShownDuring.After(earlier.ShownDuring) || b.Cleared.After(earlier.Cleared)
+	return b.Shown.After(earlier.Shown) || b.ShownDuring.After(earlier.ShownDuring) ||
+		b.Cleared.After(earlier.Cleared) || b.Refuted.After(earlier.Refuted)
 }
 
 // WithProbe returns b after a probe was released.
@@ -148,12 +162,7 @@ func (b Burst) WithProbe(now time.Time, p Pace) Burst {
 // the burst, because a few payments that can never succeed must not hold every later unknown outcome.
 func (b Burst) WithFailedProbe(now time.Time, p Pace) Burst { return b.Merge(Burst{FailedAt: now}, p) }
 
-func later(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
-}
+func later(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
 
 // lastN returns the last n elements of s, or nil if s is empty.
 func lastN[T any](s []T, n int) []T {

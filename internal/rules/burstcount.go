@@ -12,29 +12,29 @@ import (
 
 const (
 	minBurstSize = 5  // A burst is at least this many payments with unknown outcomes,
-	burstSpread  = 10 // and at least one in this many recent attempts, unless they come in a run.
+	burstSpread  = 10 // and at least one in this many recent calls, unless they come in a run.
 	// A run starts at a score of runWeight*minBurstSize, where a failure adds runWeight and a success subtracts one. It
 	// catches an outage that blocks a few ordered groups, and so stops the calls before they can outweigh the successes.
 	runWeight = 3
 
-	minRecentAttempts = 50  // A quiet process does not halve its counts until it has made this many attempts.
-	forgetAfter       = 30  // minutes without a failure after which earlier failures no longer count
-	renewalsEnd       = 120 // minutes without a failure after which successes no longer cause writes
+	minRecentCalls = 50  // A quiet process does not halve its counts until it has made this many calls.
+	forgetAfter    = 30  // minutes without a failure after which earlier failures no longer count
+	renewalsEnd    = 120 // minutes without a failure after which successes no longer cause writes
 )
 
-// A BurstCounter counts one process's recent attempts at one operation. The zero value is ready to use.
+// BurstCounters counts one process's recent calls for one operation, by step.
+type BurstCounters map[string]*BurstCounter
+
+// A BurstCounter counts the recent calls of one step. The zero value is ready to use.
 type BurstCounter struct {
 	Burst Burst // what this process has seen, merged with what it has learned from others
 
-	attempts, unknown   int // both are halved every minute
+	calls, unknown      int // both are halved every minute
 	run                 int
 	halvedAt, countedAt time.Time
 
-	step string // the step that fails most
-	lead int    // how far that step is ahead of the others
-
 	lastFailed bool
-	candidate  Control // the last attempt, if it succeeded right after a failure
+	candidate  Control // the last call, if it succeeded right after a failure
 }
 
 // An Attempt is a finished run of a handler. Leave out crashes, shutdowns and panics, which say nothing about the
@@ -49,16 +49,46 @@ func (a Attempt) IsRetry() bool { return a.Claimed.MayHaveUnrecordedEffect() || 
 
 func (a Attempt) wasVoided() bool { return a.Claimed.Downstream.VoidGeneration > 0 }
 
-// Count adds an attempt, and reports whether that changed c.Burst.
-func (c *BurstCounter) Count(a Attempt, now time.Time, p Pace) (changed bool) {
-	c.decay(now, p)
-	switch {
-	case awaitsSearch(a.Ended):
-		return c.countUnknown(a, now, p)
-	case a.Unavailable: // A refused call can prolong a burst but not start one, because a rate limit looks the same.
-		return c.Burst.IsOpen() && c.noteFailure(a, c.isBurst(), now, p)
+// Of returns the counter for a step.
+func (all BurstCounters) Of(step string) *BurstCounter {
+	kind := stepKind(step)
+	if all[kind] == nil {
+		all[kind] = &BurstCounter{}
 	}
-	return c.countOther(a, now, p)
+	return all[kind]
+}
+
+// Bursts returns the latest burst of each step that has had one.
+func (all BurstCounters) Bursts() Bursts {
+	bursts := Bursts{}
+	for step, c := range all {
+		if !c.Burst.Last.IsZero() {
+			bursts[step] = c.Burst
+		}
+	}
+	return bursts
+}
+
+// Count adds the calls of an attempt, and reports whether that changed a burst.
+func (all BurstCounters) Count(a Attempt, now time.Time, p Pace) (changed bool) {
+	for _, s := range a.Ended.Steps {
+		replayed := func(o store.Step) bool { return o.Name == s.Name && o.State == s.State }
+		switch answered := s.State == store.StepCompleted || s.State == store.StepDeclined; {
+		case answered && !slices.ContainsFunc(a.Claimed.Steps, replayed):
+			changed = all.Of(s.Name).countAnswer(a, s, now, p) || changed
+		case !answered && s.State != store.StepNotStarted && awaitsSearch(a.Ended):
+			return all.Of(s.Name).countUnknown(a, now, p) || changed
+		}
+	}
+	if !a.Unavailable {
+		return changed
+	}
+	// A refused call can prolong a burst but not start one, because a rate limit looks the same. The record may not
+	// name its step.
+	for _, c := range all {
+		changed = c.Burst.IsOpen() && c.noteFailure(a, c.isBurst(now, p), now, p) || changed
+	}
+	return changed
 }
 
 // Learn merges in what other processes know.
@@ -70,17 +100,20 @@ func (c *BurstCounter) Learn(b Burst, p Pace) {
 	}
 }
 
-func (c *BurstCounter) decay(now time.Time, p Pace) {
-	if c.attempts >= minRecentAttempts && now.Sub(c.halvedAt) >= p.Minutes(1) {
-		c.attempts, c.unknown, c.halvedAt = c.attempts/2, c.unknown/2, now
+// countCall adds a call, after letting the earlier ones fade.
+func (c *BurstCounter) countCall(now time.Time, p Pace) {
+	if c.calls >= minRecentCalls && now.Sub(c.halvedAt) >= p.Minutes(1) {
+		c.calls, c.unknown, c.halvedAt = c.calls/2, c.unknown/2, now
 	}
 	if c.unknown > 0 && now.Sub(c.countedAt) > p.Minutes(forgetAfter) {
 		c.unknown, c.run = 0, 0
 	}
+	c.calls++
 }
 
-func (c *BurstCounter) isBurst() bool {
-	return c.run >= runWeight*minBurstSize || c.unknown >= minBurstSize && c.unknown*burstSpread >= c.attempts
+func (c *BurstCounter) isBurst(now time.Time, p Pace) bool {
+	many := c.run >= runWeight*minBurstSize || c.unknown >= minBurstSize && c.unknown*burstSpread >= c.calls
+	return many && now.Sub(c.countedAt) <= p.Minutes(forgetAfter)
 }
 
 // countUnknown counts each payment once, because one payment that keeps failing is no burst. It counts a payment again
@@ -90,12 +123,11 @@ func (c *BurstCounter) countUnknown(a Attempt, now time.Time, p Pace) (changed b
 	if a.IsRetry() && !released {
 		return c.noteFailure(a, false, now, p)
 	}
-	c.attempts++
+	c.countCall(now, p)
 	c.unknown++
 	c.run = min(c.run+runWeight, runWeight*minBurstSize)
 	c.countedAt = now
-	c.vote(a.Ended)
-	changed = c.noteFailure(a, c.isBurst(), now, p)
+	changed = c.noteFailure(a, c.isBurst(now, p), now, p)
 	// A success between two failures almost certainly fell within the outage. Any other may have come just after it,
 	// and be followed by an ordinary, isolated failure.
 	if changed && c.candidate.Step != "" && !c.candidate.At.After(a.Claimed.Lease.ClaimedAt) {
@@ -108,12 +140,12 @@ func (c *BurstCounter) countUnknown(a Attempt, now time.Time, p Pace) (changed b
 // noteFailure starts or prolongs a burst if many calls are failing, or if nothing has succeeded since the last one did.
 func (c *BurstCounter) noteFailure(a Attempt, many bool, now time.Time, p Pace) (changed bool) {
 	b := c.Burst
-	nothingWorks := b.IsOpen() && len(b.After) == 0 && now.Sub(b.FailedAt) < p.Minutes(forgetAfter)
+	nothingWorks := b.IsOpen() && len(b.After)+len(controlsAfter(b.Last, b.Retried)) == 0 && now.Sub(b.FailedAt) < p.Minutes(forgetAfter)
 	switch {
 	case many || nothingWorks:
-		news := Burst{Since: now, Last: now, FailedAt: now, Step: c.step}
+		news := Burst{Since: now, Last: now, FailedAt: now}
 		if !many {
-			news.Since, news.Step = b.Since, b.Step
+			news.Since = b.Since
 		}
 		c.Learn(news, p)
 	case b.IsOpen() && a.IsRetry() && b.Includes(a.Ended, p):
@@ -124,64 +156,46 @@ func (c *BurstCounter) noteFailure(a Attempt, many bool, now time.Time, p Pace) 
 	return true
 }
 
-// vote tracks the step that fails most, so that another provider's timeout does not decide which step is the control.
-func (c *BurstCounter) vote(rec *store.Record) {
-	step, _ := rec.InterruptedStep()
-	if kind := stepKind(step.Name); kind == c.step || c.lead == 0 {
-		c.step, c.lead = kind, min(c.lead+1, 2*minBurstSize)
-	} else {
-		c.lead--
-	}
-}
-
-// countOther counts an attempt whose outcome is known. While no burst is open, it only adjusts the counts.
-func (c *BurstCounter) countOther(a Attempt, now time.Time, p Pace) (changed bool) {
+// countAnswer counts a call whose outcome is known. While no burst is open, it only adjusts the counts.
+func (c *BurstCounter) countAnswer(a Attempt, s store.Step, now time.Time, p Pace) (changed bool) {
+	c.countCall(now, p)
+	c.run = max(c.run-1, 0)
 	followsFailure := c.lastFailed
-	if a.Ended.Terminal() {
-		c.attempts++
-		c.run = max(c.run-1, 0)
-		c.lastFailed, c.candidate = false, Control{}
-	}
-	b := &c.Burst
-	if !b.IsOpen() {
+	c.lastFailed, c.candidate = false, Control{}
+	if !c.Burst.IsOpen() || s.State != store.StepCompleted {
 		return false
 	}
-	control, ok := a.completedStep(b.Step)
-	if !ok {
-		return false
+	wasUnknown := func(o store.Step) bool { return o.Name == s.Name && o.State == store.StepUnknown }
+	control := Control{
+		Key: a.Ended.Key, Step: s.Name, At: a.Claimed.Lease.ClaimedAt,
+		IsRetry: slices.ContainsFunc(a.Claimed.Steps, wasUnknown),
 	}
-	if followsFailure {
+	if followsFailure && !control.IsRetry {
 		c.candidate = control
 	}
-	var news Burst
-	// Without an earlier unknown outcome, or before the burst is over, a success may be a healthy bank's.
-	isProbe := a.IsRetry() && b.Includes(a.Ended, p) && control.At.Sub(b.Last) >= p.Minutes(quietPeriod)
-	retried := b.controlsAfter(b.Last, b.Retried)
-	if isProbe && (len(retried) < maxControls || AreOverdue(retried, a.Claimed, now, 0)) {
-		news.Retried, changed = []Control{control}, true
-	}
-	if len(b.After) < maxControls && control.At.After(b.Last) {
-		news.After, changed = []Control{control}, true
-	}
-	isStale := control.At.Sub(b.Recent.At) > a.Claimed.Recovery.MaxLatency+p.Minutes(renewalPeriod)
-	if isStale && now.Sub(b.FailedAt) < p.Minutes(renewalsEnd) {
-		news.Recent, changed = control, true
-	}
+	news, changed := c.Burst.newsOf(control, a.Claimed, p)
 	if changed {
 		c.Learn(news, p)
 	}
 	return changed
 }
 
-// completedStep returns a step of the given kind that this very attempt has completed.
-func (a Attempt) completedStep(kind string) (_ Control, ok bool) {
-	for _, s := range a.Ended.Steps {
-		replayed := func(o store.Step) bool { return o.Name == s.Name && o.State == store.StepCompleted }
-		if s.State == store.StepCompleted && stepKind(s.Name) == kind && !slices.ContainsFunc(a.Claimed.Steps, replayed) {
-			return Control{Key: a.Ended.Key, Step: s.Name, At: a.Claimed.Lease.ClaimedAt}, true
-		}
+// newsOf returns the lists in which b needs a success of rec as a control, if any.
+func (b Burst) newsOf(c Control, rec *store.Record, p Pace) (news Burst, needed bool) {
+	if c.IsRetry {
+		// Until the burst is over, a retry's success may be a healthy bank's. A control that is overdue can be replaced.
+		retried := controlsAfter(b.Last, b.Retried)
+		return Burst{Retried: []Control{c}}, b.Includes(rec, p) && b.isOver(c.At, p) &&
+			(len(retried) < maxControls || AreOverdue(retried, rec, c.At, 0))
 	}
-	return Control{}, false
+	if len(b.After) < maxControls && c.At.After(b.Last) {
+		news.After, needed = []Control{c}, true
+	}
+	isStale := c.At.Sub(b.Recent.At)-p.Minutes(renewalPeriod) > rec.Recovery.MaxLatency
+	if isStale && c.At.Sub(b.FailedAt) < p.Minutes(renewalsEnd) {
+		news.Recent, needed = c, true
+	}
+	return news, needed
 }
 
 // stepKind returns a step's name without its loop item.

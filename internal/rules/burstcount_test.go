@@ -1,6 +1,7 @@
 package rules_test
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"strings"
@@ -13,8 +14,7 @@ import (
 
 // A countedProcess feeds attempts to a counter, a second apart.
 type countedProcess struct {
-	rules.BurstCounter
-
+	counters rules.BurstCounters
 	now      time.Time
 	attempts int
 }
@@ -25,10 +25,10 @@ type countedProcess struct {
 //	R  a payment from noon now succeeds   r  it is unknown again   u  Unavailable
 //	-  no attempt, but three minutes pass
 func (p *countedProcess) play(script string) rules.Burst {
+	if p.counters == nil {
+		p.counters, p.now = rules.BurstCounters{}, cmp.Or(p.now, noon)
+	}
 	for _, c := range script {
-		if p.now.IsZero() {
-			p.now = noon
-		}
 		if p.now = p.now.Add(time.Second); c == '-' {
 			p.now = p.now.Add(3 * time.Minute)
 			continue
@@ -40,6 +40,7 @@ func (p *countedProcess) play(script string) rules.Burst {
 		}
 		if c == 'r' || c == 'R' {
 			claimed.CreatedAt, claimed.UnknownEffect = noon, store.UnknownEffectOpen
+			claimed.Steps = []store.Step{{Name: "pay/1", State: store.StepUnknown}}
 		}
 		ended := claimed
 		switch c {
@@ -50,9 +51,9 @@ func (p *countedProcess) play(script string) rules.Burst {
 		case 'f':
 			ended.State, ended.Steps = store.StateUnknown, []store.Step{{Name: "fee", State: store.StepUnknown}}
 		}
-		p.Count(rules.Attempt{Claimed: &claimed, Ended: &ended, Unavailable: c == 'u'}, p.now, pace)
+		p.counters.Count(rules.Attempt{Claimed: &claimed, Ended: &ended, Unavailable: c == 'u'}, p.now, pace)
 	}
-	return p.Burst
+	return p.counters.Of("pay").Burst
 }
 
 func TestBurstNeedsFivePaymentsAndATenthOfTheCallsOrARun(t *testing.T) {
@@ -80,12 +81,12 @@ func TestControlsAreTheSuccessesAroundTheEndOfTheBurst(t *testing.T) {
 	for script, want := range map[string]string{
 		"xxxxx....":      "[] [6 7 8] []",
 		"xxxxx.x.x..x.":  "[6 8] [13] []", // 10 and 11 may have come after the outage.
-		"xxxxxR":         "[] [6] []",     // The burst is not over, so this may be a healthy bank's retry.
-		"xxxxx.-R":       "[] [6 7] [7]",
+		"xxxxxR":         "[] [] []",      // The burst is not over, so this may be a healthy bank's retry.
+		"xxxxx.-R":       "[] [6] [7]",
 		"xxxxxf.":        "[] [7] []",
-		"xfffff.":        "[] [] []", // A success in another step proves nothing.
-		"xxxxx-RRRR":     "[] [6 7 8] [6 7 8]",
-		"xxxxx-RRR-R":    "[] [6 7 8] [7 8 9]", // An operator's retry replaces a control that stays invisible.
+		"xfffff.":        "[] [] []", // Only the other step has a burst.
+		"xxxxx-RRRR":     "[] [] [6 7 8]",
+		"xxxxx-RRR-R":    "[] [] [7 8 9]", // An operator's retry replaces a control that stays invisible.
 		"xxxxx.-R--xxxx": "[] [] []",
 	} {
 		b := new(countedProcess).play(script)
@@ -121,7 +122,7 @@ func TestClearedBurstResumesOnlyIfManyCallsFailAgain(t *testing.T) {
 	for script, want := range map[string]bool{"x": false, "rrrr": false, "rrrrr": true} {
 		p := new(countedProcess)
 		b := p.play("xxxxxxxxxx.-R")
-		p.Learn(b.WithShown(b.Retried[0], pace), pace)
+		p.counters.Of("pay").Learn(b.WithShown(b.Retried[0], pace), pace)
 		if got := p.play(script).IsOpen(); got != want {
 			t.Errorf("%s: got an open burst: %v, want %v", script, got, want)
 		}

@@ -2,6 +2,7 @@ package rules_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -48,19 +49,28 @@ func TestNotFoundCountsOnlyOnceTheSearchHasCaughtUp(t *testing.T) {
 		"then its retry":    {burst{Last: end, Shown: minute(11), Retried: controlAt(39)}, 40, doubt, "39"},
 		"then all the rest": {burst{Last: end, Cleared: minute(39)}, 40, believe, ""},
 
-		"nothing succeeds":         {burst{Last: end}, 40, probe, ""},
-		"just probed":              {burst{Last: end, Probes: []time.Time{minute(39)}}, 40, doubt, ""},
-		"a probe has just failed":  {burst{Last: end, FailedAt: minute(39)}, 40, doubt, ""},
-		"nobody retries":           {burst{Last: end, Shown: minute(11), Probes: probes}, 40, believe, ""},
-		"nobody retries or calls":  {burst{Last: end, Probes: probes}, 40, probe, ""},
-		"failing again":            {burst{Last: minute(40), Retried: controlAt(39)}, 40, doubt, "39"},
-		"cleared before that":      {burst{Last: minute(40), Cleared: minute(30)}, 40, believe, ""},
-		"one bank fails for hours": {burst{Last: minute(61), Recent: controlAt(55)[0]}, 61, doubt, "55"},
-		"and the others are shown": {burst{Last: minute(61), Shown: minute(55)}, 61, believe, ""},
+		"nothing succeeds":            {burst{Last: end}, 40, probe, ""},
+		"just probed":                 {burst{Last: end, Probes: []time.Time{minute(39)}}, 40, doubt, ""},
+		"a probe has just failed":     {burst{Last: end, FailedAt: minute(39)}, 40, doubt, ""},
+		"nobody retries":              {burst{Last: end, Shown: minute(11), Probes: probes}, 40, believe, ""},
+		"nobody retries or calls":     {burst{Last: end, Probes: probes}, 40, probe, ""},
+		"failing again":               {burst{Last: minute(40), Retried: controlAt(39)}, 40, doubt, "39"},
+		"cleared before that":         {burst{Last: minute(40), Cleared: minute(30)}, 40, believe, ""},
+		"one bank fails for hours":    {burst{Last: minute(71), Recent: controlAt(55)[0]}, 71, doubt, "55"},
+		"and the others are shown":    {burst{Last: minute(71), Shown: minute(55)}, 71, believe, ""},
+		"but maxLatency comes on top": {burst{Last: minute(61), Shown: minute(55)}, 61, doubt, ""},
 
 		"a later success stays invisible": {burst{Last: end, After: controlAt(11)}, 600, doubt, "11"},
 		"the probe stays invisible":       {burst{Last: end, Shown: minute(11), Retried: controlAt(20)}, 600, doubt, "20"},
-		"only the backlog's control does": {burst{Last: end, Shown: minute(11), During: controlAt(9)}, 71, believe, ""},
+		"a later success comes before the probe": {
+			burst{Last: end, After: controlAt(21), Retried: controlAt(20)}, 40, doubt, "21",
+		},
+		"an earlier burst's search still lags": {burst{Last: minute(-9), After: controlAt(-8)}, 40, doubt, "-8"},
+		"the backlog stays invisible": {
+			burst{Last: end, Shown: minute(11), During: slices.Concat(controlAt(7), controlAt(8), controlAt(9))},
+			600, doubt, "7",
+		},
+		"only one of its controls does": {burst{Last: end, Shown: minute(11), During: controlAt(9)}, 71, believe, ""},
 	} {
 		got, controls := c.burst.Judge(unknownAtNoon(t), minute(c.at), pace)
 		var control string
@@ -69,6 +79,26 @@ func TestNotFoundCountsOnlyOnceTheSearchHasCaughtUp(t *testing.T) {
 		}
 		if got != c.want || control != c.control {
 			t.Errorf("%s: got verdict %d and control %q, want %d and %q", name, got, control, c.want, c.control)
+		}
+	}
+}
+
+func TestEachStepIsJudgedByItsOwnBurstBeforeAnothers(t *testing.T) {
+	t.Parallel()
+	rec := unknownAtNoon(t)
+	rec.Steps[0].Name = "pay/1"
+	open, cleared := rules.Burst{Last: minute(5)}, rules.Burst{Last: minute(5), Cleared: minute(9)}
+	for name, c := range map[string]struct {
+		bursts rules.Bursts
+		want   string
+	}{
+		"both fail":                 {rules.Bursts{"fee": open, "pay": open}, "pay"},
+		"the other has caught up":   {rules.Bursts{"fee": cleared, "pay": open}, "pay"},
+		"its own has caught up":     {rules.Bursts{"fee": open, "pay": cleared}, "pay"},
+		"too few calls reached pay": {rules.Bursts{"fee": open}, "fee"},
+	} {
+		if got := c.bursts.StepToJudge(rec, pace); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
 }
@@ -137,7 +167,8 @@ func TestPaceShrinksOnlyIfLeaseAndMaxLatencyAreBothShort(t *testing.T) {
 	for settings, want := range map[[2]time.Duration]time.Duration{
 		{time.Minute, 100 * time.Millisecond}: time.Minute,
 		{3 * time.Second, 2 * time.Minute}:    time.Minute,
-		{3 * time.Second, 3 * time.Second}:    600 * time.Millisecond,
+		{10 * time.Second, 5 * time.Second}:   time.Minute,
+		{3 * time.Second, 3 * time.Second}:    300 * time.Millisecond,
 	} {
 		if got := rules.PaceOf(settings[0], settings[1]).Minutes(1).Round(time.Millisecond); got != want {
 			t.Errorf("%v: got %v, want %v", settings, got, want)

@@ -31,8 +31,8 @@ func TestSandboxSamplePaysAndFindsEachRefund(t *testing.T) {
 	*sandboxCharge = "ch_1"
 	t.Setenv("SANDBOX_SECRET", "sk_test_fake")
 	synctest.Test(t, TestSandbox)
-	if bank.payments != 11 || bank.searches != 12 {
-		t.Errorf("got %d payments and %d searches, want 11, and one more search for an unused key",
+	if bank.payments != 11 || bank.searches != 23 {
+		t.Errorf("got %d payments and %d searches, want 11, each searched for twice, and one unused key",
 			bank.payments, bank.searches)
 	}
 }

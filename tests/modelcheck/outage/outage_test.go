@@ -63,10 +63,13 @@ func recordOf(id string, createdAt, calledAt time.Time, retried bool) store.Reco
 func (w *world) call(id string, createdAt time.Time, retried bool) (succeeded bool) {
 	claimed := recordOf(id, createdAt, w.now, retried)
 	ended := claimed.Clone()
+	if !retried {
+		claimed.Steps[0].State = store.StepStarted
+	}
 	if succeeded = w.up || id == healthy; succeeded {
 		ended.State, ended.Steps[0].State = store.StateCompleted, store.StepCompleted
 	}
-	w.counter.Count(rules.Attempt{Claimed: &claimed, Ended: &ended}, w.now, pace)
+	rules.BurstCounters{"pay": &w.counter}.Count(rules.Attempt{Claimed: &claimed, Ended: &ended}, w.now, pace)
 	return succeeded
 }
 
