@@ -34,7 +34,7 @@ type Burst struct {
 	Shown       time.Time `json:"shown,omitzero"`        // the same for any control
 	Cleared     time.Time `json:"cleared,omitzero"`      // the same for Retried; the search has caught up to this time
 
-	Refuted time.Time `json:"refuted,omitzero"` // the At of the newest probe for which another payment was found
+	Refuted []time.Time `json:"refuted,omitzero"` // the At of each probe for which another payment was found
 
 	Probes []time.Time `json:"probes,omitzero"` // when each probe since FailedAt was released
 }
@@ -102,20 +102,24 @@ func (b Burst) Merge(other Burst, p Pace) Burst {
 	b.ShownDuring = later(b.ShownDuring, other.ShownDuring)
 	b.Shown = later(b.Shown, other.Shown)
 	b.Cleared = later(b.Cleared, other.Cleared)
-	b.Refuted = later(b.Refuted, other.Refuted)
+	b.Refuted = timesSince(b.Since, maxControls, b.Refuted, other.Refuted)
 
 	b.During = lastN(controlsAfter(b.Since, b.During, other.During), maxControls)
-	b.Retried = lastN(controlsAfter(later(b.Since, b.Cleared, b.Refuted), b.Retried, other.Retried), maxControls)
+	b.Retried = lastN(controlsAfter(later(b.Since, b.Cleared, later(b.Refuted...)), b.Retried, other.Retried), maxControls)
 	after := controlsAfter(b.Last, b.After, other.After)
 	b.After = after[:min(len(after), maxControls)]
 	if other.Recent.At.After(b.Recent.At) {
 		b.Recent = other.Recent
 	}
-
-	probes := slices.DeleteFunc(slices.Concat(b.Probes, other.Probes), b.FailedAt.After)
-	slices.SortFunc(probes, time.Time.Compare)
-	b.Probes = lastN(slices.CompactFunc(probes, time.Time.Equal), maxUnansweredProbes)
+	b.Probes = timesSince(b.FailedAt, maxUnansweredProbes, b.Probes, other.Probes)
 	return b
+}
+
+// timesSince returns the last n distinct times that are not before from, oldest first.
+func timesSince(from time.Time, n int, lists ...[]time.Time) []time.Time {
+	times := slices.DeleteFunc(slices.Concat(lists...), from.After)
+	slices.SortFunc(times, time.Time.Compare)
+	return lastN(slices.CompactFunc(times, time.Time.Equal), n)
 }
 
 // controlsAfter returns the distinct controls that are later than t, oldest first.
@@ -143,14 +147,20 @@ func (b Burst) WithShown(c Control, p Pace) Burst {
 	return b.Merge(news, p)
 }
 
-// WithRefuted returns b after the search for the probe c has found another payment. The probe had paid before its
-// retry, so the search may have come no further than that first payment, and another probe is needed.
-func (b Burst) WithRefuted(c Control, p Pace) Burst { return b.Merge(Burst{Refuted: c.At}, p) }
+// WithOtherPayment returns b after the search for the probe c has found a different payment. The probe had paid before
+// its retry, so the search may have come no further than that first payment. Another probe is needed, unless a later
+// success has been found too, or it happens so often that the lookup function must be returning another kind of id.
+func (b Burst) WithOtherPayment(c Control, p Pace) Burst {
+	if b.Shown.After(b.Last) || len(b.Refuted) == maxControls {
+		return b.WithShown(c, p)
+	}
+	return b.Merge(Burst{Refuted: []time.Time{c.At}}, p)
+}
 
 // HasShownMoreThan reports whether b has evidence that an earlier copy of it lacks.
 func (b Burst) HasShownMoreThan(earlier Burst) bool {
 	return b.Shown.After(earlier.Shown) || b.ShownDuring.After(earlier.ShownDuring) ||
-		b.Cleared.After(earlier.Cleared) || b.Refuted.After(earlier.Refuted)
+		b.Cleared.After(earlier.Cleared) || later(b.Refuted...).After(later(earlier.Refuted...))
 }
 
 // WithProbe returns b after a probe was released.
@@ -162,7 +172,15 @@ func (b Burst) WithProbe(now time.Time, p Pace) Burst {
 // the burst, because a few payments that can never succeed must not hold every later unknown outcome.
 func (b Burst) WithFailedProbe(now time.Time, p Pace) Burst { return b.Merge(Burst{FailedAt: now}, p) }
 
-func later(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
+// later returns the latest of the times, or the zero time if there are none.
+func later(times ...time.Time) (latest time.Time) {
+	for _, t := range times {
+		if t.After(latest) {
+			latest = t
+		}
+	}
+	return latest
+}
 
 // lastN returns the last n elements of s, or nil if s is empty.
 func lastN[T any](s []T, n int) []T {
