@@ -12,7 +12,7 @@ import (
 
 // HeldHelpText tells an operator what to do about held outcomes.
 const HeldHelpText = "Many calls failed, and the provider's search may still be missing payments. " +
-	"The lookups resume by themselves once the search has caught up, so take no manual action."
+	"The lookups resume by themselves once the search has caught up, so don't pay by hand."
 
 // heldWarning is shown before a decision that rules out a held outcome's side effect.
 const heldWarning = "The provider's search may be lagging after an outage, so an empty search result proves nothing. " +
