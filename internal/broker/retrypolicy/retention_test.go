@@ -30,6 +30,9 @@ func TestRetentionCapsLongDelay(t *testing.T) {
 		"log, capped at the halfway point": {6 * hour, 0, hour, 0, 2 * hour, false},
 		"log, at the halfway point":        {6 * hour, 0, 3 * hour, 0, 15 * minute, true},
 		"log, backdated record":            {6 * hour, 0, 99 * hour, 99 * hour, 15 * minute, false},
+		"log, old record gets 15 minutes":  {10 * hour, 0, 8 * hour, 8 * hour, 15 * minute, false},
+		"log, cut short at the last tenth": {10 * hour, 0, 535 * minute, 535 * minute, 5 * minute, false},
+		"log, failing in the last tenth":   {10 * hour, 0, 9 * hour, 9 * hour, 15 * minute, true},
 		"log, record has not failed":       {6 * hour, 0, 99 * hour, healthy, 12 * hour, false},
 	} {
 		r := retrypolicy.Retention{Start: start, Period: c.period, Visibility: c.visibility}
