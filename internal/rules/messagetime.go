@@ -1,0 +1,33 @@
+package rules
+
+import (
+	"time"
+
+	"github.com/claimonce/claimonce/store"
+)
+
+// This file contains the rules that depend on the times of the message that makes a claim.
+
+// maxPostdating limits how far a date in the future can lengthen a record's life, so that the sum cannot overflow.
+const maxPostdating = 100 * 365 * 24 * time.Hour
+
+// retentionAfterClaim returns the window to store in rec. A request that is dated in the future looks recent until the
+// window has passed after that date, so its record must be kept for just as long, or a duplicate would run again.
+func (m *stateMachine) retentionAfterClaim(rec *store.Record, e Claim) time.Duration {
+	if !e.DatedAt.After(m.now.Add(m.MaxClockSkew)) { // MaxOperationAge already allows for that much.
+		return m.Retention(rec)
+	}
+	ahead := min(e.DatedAt.Sub(m.now), maxPostdating).Truncate(time.Millisecond)
+	return max(m.Retention(rec), m.Window.Truncate(time.Millisecond)+ahead)
+}
+
+// staysExhausted reports whether the claim must not get a fresh set of attempts for an exhausted record.
+//
+// When attempts run out, the counter is reset so that the message can run after a redrive, which gives it a new ID. The
+// same ID means that dead-lettering did not finish. Without a dead-letter queue, older copies of the message remain in
+// the queue too, and would take turns running the handler until they expired.
+func (m *stateMachine) staysExhausted(e Claim) bool {
+	exhaustedBy := m.rec.Retry.ExhaustedMessageID
+	isOlderCopy := !e.StuckSince.IsZero() && !e.StuckSince.After(m.rec.Lease.ClaimedAt)
+	return exhaustedBy != "" && (e.MessageID == exhaustedBy || isOlderCopy)
+}
