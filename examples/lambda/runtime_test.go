@@ -58,7 +58,9 @@ func refundEvent(ctx context.Context) (*sqs.Source, []byte) {
 	url := must(client.CreateQueue(ctx, &awssqs.CreateQueueInput{QueueName: aws.String("refunds")})).QueueUrl
 	must(client.SendMessage(ctx, &awssqs.SendMessageInput{QueueUrl: url, MessageBody: aws.String(`{"order":"17"}`)}))
 	m := must(client.ReceiveMessage(ctx, &awssqs.ReceiveMessageInput{QueueUrl: url})).Messages[0]
-	return must(sqs.New(client, *url, sqs.Config{})), must(json.Marshal(events.SQSEvent{Records: []events.SQSMessage{{
+	dead := must(client.CreateQueue(ctx, &awssqs.CreateQueueInput{QueueName: aws.String("refunds-dead")})).QueueUrl
+	source := must(sqs.New(client, *url, sqs.Config{DeadLetterURL: *dead}))
+	return source, must(json.Marshal(events.SQSEvent{Records: []events.SQSMessage{{
 		MessageId: *m.MessageId, ReceiptHandle: *m.ReceiptHandle, Body: *m.Body,
 		EventSource: "aws:sqs", EventSourceARN: "arn:aws:sqs:us-east-1:000000000000:refunds",
 		Attributes: map[string]string{"SentTimestamp": fmt.Sprint(time.Now().UnixMilli())},

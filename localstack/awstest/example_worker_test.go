@@ -42,6 +42,10 @@ func TestWorkerPaysDuplicateRefundOnce(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		dead, err := queueClient.CreateQueue(t.Context(), &sqs.CreateQueueInput{QueueName: aws.String("refunds-dead")})
+		if err != nil {
+			t.Fatal(err)
+		}
 		if _, err := dynamo.Setup(t.Context(), tableClient, "claimonce"); err != nil {
 			t.Fatal(err)
 		}
@@ -65,7 +69,7 @@ func TestWorkerPaysDuplicateRefundOnce(t *testing.T) {
 			server.Inject(awstest.DropResponse("PutItem").Once()) // hits the completion or an earlier lease renewal
 			return "re_1", nil
 		}
-		source, err := adapter.New(queueClient, *queue.QueueUrl, adapter.Config{})
+		source, err := adapter.New(queueClient, *queue.QueueUrl, adapter.Config{DeadLetterURL: *dead.QueueUrl})
 		if err != nil {
 			t.Fatal(err)
 		}

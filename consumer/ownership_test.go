@@ -1,0 +1,134 @@
+package consumer_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
+	"github.com/claimonce/claimonce/store"
+)
+
+func TestKeyThatAnotherSubscriberCompletedIsNotSkipped(t *testing.T) {
+	t.Parallel()
+	type worker struct {
+		source, group string
+		pays          bool
+	}
+	const eu, us = "the topic a in the group g of the cluster eu", "the topic a in the group g of the cluster us"
+	for name, c := range map[string]struct {
+		first, second worker
+		want          string // the dead letter's reason, or "" if the message is skipped
+	}{
+		"two jobs":              {worker{source: "mail"}, worker{source: "ship"}, deadletter.OtherSubscriber},
+		"a payment after a job": {worker{source: "mail"}, worker{source: "pay", pays: true}, deadletter.OtherSubscriber},
+		"a job after a payment": {worker{source: "pay", pays: true}, worker{source: "mail"}, deadletter.OtherSubscriber},
+		"two payments":          {worker{source: "pay", pays: true}, worker{source: "urgent", pays: true}, ""},
+		"one queue":             {worker{source: "mail"}, worker{source: "mail"}, ""},
+		"a chosen group":        {worker{source: "mail"}, worker{source: "urgent", group: "mailers"}, ""},
+		"a standby cluster":     {worker{source: eu}, worker{source: us}, ""},
+		"a record has no group": {worker{}, worker{source: "mail"}, ""},
+	} {
+		withDeployEnv(t, func(t *testing.T, s *deployEnv) {
+			var last consumer.Event
+			for _, w := range []worker{c.first, c.second} {
+				cfg := consumer.Config{
+					Source: namedSource{s.queue.Source(), w.source}, Dedupe: dedupe.Config{ReconcileGroup: w.group},
+					Handler: refundJob(s.bank), Recovery: dedupe.AtLeastOnce(),
+					Observe: func(_ context.Context, e consumer.Event) { last = e },
+				}
+				if w.pays {
+					cfg.Handler, cfg.Recovery = refundCall(s.bank.withKey), dedupe.SameKey(oneDay)
+				}
+				s.send()
+				s.runFor(time.Minute, cfg)
+			}
+			s.want("refund", "completed")
+			if last.Reason != c.want || (last.Disposition == queue.Acked) != (c.want == "") {
+				t.Errorf("%s: the message was %v with the reason %q, want %q", name, last.Disposition, last.Reason, c.want)
+			}
+		})
+	}
+}
+
+func TestReconcilerSendsOnlyItsOwnGroupsOutboxMessages(t *testing.T) {
+	t.Parallel()
+	withDeployEnv(t, func(t *testing.T, s *deployEnv) {
+		brokerDown := outbox.SendFunc(func(context.Context, store.OutboxBatch) error { return errBroken })
+		client, err := dedupe.NewClient(s.records, dedupe.Config{ReconcileGroup: "eu", Sender: brokerDown})
+		basetest.Must(t, err)
+		_, err = dedupe.Do(t.Context(), client, refundKey, []byte(`{}`), dedupe.AtLeastOnce(),
+			func(ctx context.Context, op *dedupe.Operation) (string, error) {
+				return "", outbox.Send(ctx, op, dedupe.OutboxMessage{To: "receipts", Body: []byte(`{}`)})
+			})
+		if !errors.Is(err, errBroken) {
+			t.Fatalf("got %v, want the broker's error", err)
+		}
+		for _, c := range []struct {
+			group string
+			want  int
+		}{{"us", 0}, {"eu", 1}} {
+			var sender workertest.RecordingSender
+			s.runFor(time.Hour, consumer.Config{
+				Source: namedSource{s.queue.Source(), c.group}, Dedupe: dedupe.Config{Sender: outbox.SendFunc(sender.Send)},
+				Handler: refundJob(s.bank), Recovery: dedupe.AtLeastOnce(),
+			})
+			basetest.WantEqual(t, "messages sent by "+c.group, len(sender.SentIDs()), c.want)
+		}
+	})
+}
+
+// A lateNamedSource learns its full name in its check, as a Kafka source does.
+type lateNamedSource struct {
+	queue.Source
+
+	name *string
+}
+
+func (s lateNamedSource) Describe() queue.Capabilities {
+	caps := s.Source.Describe()
+	caps.Name = cmp.Or(*s.name, "partial")
+	caps.Check = func(context.Context) error {
+		*s.name = "complete"
+		return nil
+	}
+	return caps
+}
+
+func TestReconcilerUsesTheNameThatTheSourceLearnsInItsCheck(t *testing.T) {
+	t.Parallel()
+	withDeployEnv(t, func(t *testing.T, s *deployEnv) {
+		s.bank.after = failEffect("refund", context.DeadlineExceeded)
+		cfg := refunder(s.queue, "", s.bank)
+		cfg.Source = lateNamedSource{s.queue.Source(), new("")}
+		s.send()
+		s.runFor(time.Hour, cfg)
+		s.want("refund", "completed")
+		basetest.WantEqual(t, "the stored group", s.record().Recovery.ReconcileGroup, "complete")
+	})
+}
+
+func TestOnlyRepeatableJobsStartWithoutADeadLetterQueue(t *testing.T) {
+	t.Parallel()
+	withDeployEnv(t, func(t *testing.T, s *deployEnv) {
+		job := consumer.Route{Operation: "mail", Handler: refundJob(s.bank), Recovery: dedupe.AtLeastOnce()}
+		refund := consumer.Route{Operation: "refund", Handler: refundJob(s.bank), Recovery: dedupe.AtMostOnce()}
+		for want, routes := range map[error][]consumer.Route{nil: {job}, queue.ErrMisconfigured: {job, refund}} {
+			worker, err := consumer.New(consumer.Config{
+				Source: withoutDeadLetters{s.queue.Source()}, Store: s.records, Routes: routes,
+			})
+			basetest.Must(t, err)
+			if err := worker.Check(t.Context()); !errors.Is(err, want) {
+				t.Errorf("%d routes: got %v, want %v", len(routes), err, want)
+			}
+		}
+	})
+}
