@@ -40,6 +40,19 @@ func TestRecordDatedAfterTheYear9999IsRetried(t *testing.T) {
 	})
 }
 
+func oldTimestampInMicrosecondsIsRejected(t *testing.T, x *fixture) {
+	x.produceDated("old", time.UnixMilli(time.Now().AddDate(0, -2, 0).UnixMicro()))
+	x.produceDated("new", time.UnixMilli(time.Now().UnixMicro()))
+	x.start()
+	x.await("the records are settled", time.Minute, func() bool { return x.committed()[0] == 2 })
+	x.wantRanOnce(1)
+	dead := x.dead()
+	if len(dead) != 1 || string(dead[0].Key) != "old" {
+		t.Fatalf("got %d dead letters, want only the old record", len(dead))
+	}
+	basetest.WantEqual(t, "the reason", header(dead[0], deadletter.AttributeReason), deadletter.OlderThanWindow)
+}
+
 func TestRecordDatedAfterTheYear9999IsRedriven(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -64,11 +77,17 @@ func TestRecordDatedAfterTheYear9999IsRedriven(t *testing.T) {
 }
 
 // The year is counted in UTC, as it is in the header.
-func TestTimestampIsKeptUntilTheEndOfTheYear9999(t *testing.T) {
+func TestTimestampAfterTheYear9999IsConvertedToMilliseconds(t *testing.T) {
 	t.Parallel()
 	tooLate := time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC).In(time.FixedZone("west", -3600))
 	last := tooLate.Add(-time.Millisecond)
-	for timestamp, want := range map[time.Time]time.Time{last: last, tooLate: {}} {
+	sent := time.Date(2026, 6, 1, 12, 0, 0, 0, time.UTC)
+	for timestamp, want := range map[time.Time]time.Time{
+		last:                             last,
+		tooLate:                          time.UnixMicro(tooLate.UnixMilli()),
+		time.UnixMilli(sent.UnixMicro()): sent,
+		time.UnixMilli(sent.UnixNano()):  sent,
+	} {
 		_, _, got, err := kafka.ReadBack(kafka.CopyOf(&kgo.Record{Topic: "jobs", Timestamp: timestamp}, "g", "dead"))
 		if err != nil || !got.Equal(want) {
 			t.Errorf("%v: got %v and error %v, want %v", timestamp, got, err, want)

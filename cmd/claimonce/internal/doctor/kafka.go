@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -125,18 +124,26 @@ func (c *checker) checkGroupOffsets(ctx context.Context, client *kgo.Client) err
 		c.Skipped = append(c.Skipped, "the consumer group (--group)")
 		return nil
 	}
-	commits, err := kadm.NewClient(client).FetchOffsets(ctx, group)
-	switch err = cmp.Or(err, commits.Error()); {
+	topics, err := kafkatopic.TopicsWithoutOffsets(ctx, client, group, c.Worker.Kafka.Topics)
+	switch {
 	case errors.Is(err, kerr.GroupAuthorizationFailed):
 		c.addWarningFindingIf(!c.AsWorker,
 			"this user is not authorized to describe the group "+group+", so it was not checked",
 			"check its name, and grant this user DESCRIBE on it")
 		return nil
-	case err != nil && !errors.Is(err, kerr.GroupIDNotFound):
-		return fmt.Errorf("cannot read the offsets of the group %s: %w", group, err)
+	case err != nil:
+		return fmt.Errorf("cannot %w", err)
 	}
-	for _, topic := range c.Worker.Kafka.Topics {
-		c.addWarningFindingIf(len(commits[topic]) == 0,
+	replays, err := kafkatopic.FindReplays(ctx, client, group, topics)
+	if err != nil && !kafkatopic.IsDenied(err) {
+		return fmt.Errorf("cannot %w", err)
+	}
+	for _, r := range replays { // This is only a warning, because doctor cannot tell which handlers the worker has.
+		c.addWarningFindingIf(true, r.Problem()+", and only a worker of repeatable jobs will start", r.Fix())
+		topics = slices.DeleteFunc(topics, func(topic string) bool { return topic == r.Topic })
+	}
+	for _, topic := range topics {
+		c.addWarningFindingIf(true,
 			fmt.Sprintf("the group %s has no offsets for the topic %s, so it reads from the start", group, topic),
 			"if the worker replaces a consumer, reuse that consumer's group, or its records will run again")
 	}
