@@ -137,6 +137,9 @@ func newRandomQueue(seed uint64) randomQueue {
 		denied:   oneIn(3),
 		recovery: []string{"AtLeastOnce", "SameKey", "AtMostOnce"}[r.IntN(3)],
 	}
+	if q.noDeadLetterQueue { // No other worker starts on such a queue.
+		q.recovery = "AtLeastOnce"
+	}
 	if oneIn(10) {
 		q.retention = logUniform(2*3600, 14*secondsPerDay)
 	}

@@ -177,7 +177,12 @@ func TestDownstreamWorkerDeduplicatesOutboxMessages(t *testing.T) {
 // for which the handler ran.
 func (h *harness) receive(url string, deliveries int) (ran []string) {
 	h.t.Helper()
-	source, err := sqs.New(h.queues, url, sqs.Config{})
+	name, attributes := "replies-dead", map[string]string{"MessageRetentionPeriod": "1209600"}
+	if url == h.fifo {
+		name += ".fifo"
+		attributes["FifoQueue"] = "true"
+	}
+	source, err := sqs.New(h.queues, url, sqs.Config{DeadLetterURL: h.makeQueue(name, attributes)})
 	if err != nil {
 		h.t.Fatal(err)
 	}
