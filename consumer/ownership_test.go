@@ -23,14 +23,15 @@ func TestKeyThatAnotherSubscriberCompletedIsNotSkipped(t *testing.T) {
 		source, group string
 		pays          bool
 	}
+	const setAside = deadletter.OtherSubscriber
 	const eu, us = "the topic a in the group g of the cluster eu", "the topic a in the group g of the cluster us"
 	for name, c := range map[string]struct {
 		first, second worker
 		want          string // the dead letter's reason, or "" if the message is skipped
 	}{
-		"two jobs":              {worker{source: "mail"}, worker{source: "ship"}, deadletter.OtherSubscriber},
-		"a payment after a job": {worker{source: "mail"}, worker{source: "pay", pays: true}, deadletter.OtherSubscriber},
-		"a job after a payment": {worker{source: "pay", pays: true}, worker{source: "mail"}, deadletter.OtherSubscriber},
+		"two jobs":              {worker{source: "mail"}, worker{source: "ship"}, setAside},
+		"a payment after a job": {worker{source: "mail"}, worker{source: "pay", pays: true}, setAside},
+		"a job after a payment": {worker{source: "pay", pays: true}, worker{source: "mail"}, setAside},
 		"two payments":          {worker{source: "pay", pays: true}, worker{source: "urgent", pays: true}, ""},
 		"one queue":             {worker{source: "mail"}, worker{source: "mail"}, ""},
 		"a chosen group":        {worker{source: "mail"}, worker{source: "urgent", group: "mailers"}, ""},
@@ -53,7 +54,7 @@ func TestKeyThatAnotherSubscriberCompletedIsNotSkipped(t *testing.T) {
 			}
 			s.want("refund", "completed")
 			if last.Reason != c.want || (last.Disposition == queue.Acked) != (c.want == "") {
-				t.Errorf("%s: the message was %v with the reason %q, want %q", name, last.Disposition, last.Reason, c.want)
+				t.Errorf("%s: got %v with the reason %q, want %q", name, last.Disposition, last.Reason, c.want)
 			}
 		})
 	}
@@ -78,7 +79,8 @@ func TestReconcilerSendsOnlyItsOwnGroupsOutboxMessages(t *testing.T) {
 		}{{"us", 0}, {"eu", 1}} {
 			var sender workertest.RecordingSender
 			s.runFor(time.Hour, consumer.Config{
-				Source: namedSource{s.queue.Source(), c.group}, Dedupe: dedupe.Config{Sender: outbox.SendFunc(sender.Send)},
+				Source:  namedSource{s.queue.Source(), c.group},
+				Dedupe:  dedupe.Config{Sender: outbox.SendFunc(sender.Send)},
 				Handler: refundJob(s.bank), Recovery: dedupe.AtLeastOnce(),
 			})
 			basetest.WantEqual(t, "messages sent by "+c.group, len(sender.SentIDs()), c.want)

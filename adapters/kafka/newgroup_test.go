@@ -144,11 +144,12 @@ func TestFailureToListGroupsDelaysOnlyANewGroup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newFixture(t, 1)
-		fault := x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.ListGroups}, Err: kerr.ClusterAuthorizationFailed, Count: -1})
+		keys := []kmsg.Key{kmsg.ListGroups}
+		fault := x.Fault(kfake.Fault{Keys: keys, Err: kerr.ClusterAuthorizationFailed, Count: -1})
 		basetest.Must(t, x.checkWorker(dedupe.AtMostOnce()))
 		fault.Remove()
 
-		x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.ListGroups}, Err: kerr.CoordinatorLoadInProgress, Count: -1})
+		x.Fault(kfake.Fault{Keys: keys, Err: kerr.CoordinatorLoadInProgress, Count: -1})
 		if err := x.checkWorker(dedupe.AtMostOnce()); err == nil || errors.Is(err, queue.ErrMisconfigured) {
 			t.Errorf("got %v, want an error that the worker retries", err)
 		}

@@ -23,9 +23,9 @@ func (s *Source) requireDeadLetterQueue(ctx context.Context) error {
 		queue.ErrMisconfigured, queueNameOf(s.url), sqsconfig.AddDeadLetterQueueCommand(s.url, settings.arn))
 }
 
-// logShortDeadLetterRetention reports a dead-letter queue in which an old message expires on arrival. It is not a reason
-// to refuse to start, because an operator who raises the queue's retention during an incident must be able to restart
-// the workers. A FIFO queue is not affected, because SQS resets the age of its dead letters.
+// logShortDeadLetterRetention reports a dead-letter queue in which an old message expires on arrival. The worker still
+// starts, because an operator who raises the queue's retention during an incident must be able to restart the workers.
+// A FIFO queue is not affected, because SQS resets the age of its dead letters.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/SQSDeveloperGuide/sqs-dead-letter-queues.html
 func (s *Source) logShortDeadLetterRetention(ctx context.Context, settings queueSettings) {
 	if settings.deadLetterURL == "" || isFIFO(s.url) || settings.deadLetterRetention >= settings.retention {

@@ -126,8 +126,8 @@ func TestWorkerNeverRunsAnotherQueuesDeadLetter(t *testing.T) {
 
 				last := h.makeQueue("last", nil)
 				basetest.WantEqual(t, "runs", h.runJobs(h.dead, adapter.Config{DeadLetterURL: last}, nil), 0)
-				moved := h.fetch(last).MessageAttributes
-				basetest.WantEqual(t, "the reason", *moved[deadletter.AttributeReason].StringValue, deadletter.OtherQueue)
+				reason := h.fetch(last).MessageAttributes[deadletter.AttributeReason]
+				basetest.WantEqual(t, "the reason", *reason.StringValue, deadletter.OtherQueue)
 			})
 		})
 	}

@@ -88,7 +88,8 @@ func TestDeadLetterThatAnotherWorkerMovedIsReturnedToItsQueue(t *testing.T) {
 		b.order("order-1", 1200, dedupe.NotCommitted(errors.New("the bank is down")))
 		tickets, _, err := testsetup.MakeQueues(t.Context(), awssqs.NewFromConfig(b.aws()), "tickets", "ticket-replies")
 		basetest.Must(t, err)
-		basetest.WantEqual(t, "jobs", b.runJobOn(b.queue+"-dlq", "ticket", sqs.Config{DeadLetterURL: tickets + "-dlq"}), 0)
+		runs := b.runJobOn(b.queue+"-dlq", "ticket", sqs.Config{DeadLetterURL: tickets + "-dlq"})
+		basetest.WantEqual(t, "jobs", runs, 0)
 
 		b.exec("redrive -o ticket --queue refunds --dead-letters tickets-dlq --renamed-queue refunds-dlq=refunds "+
 			"--only dead_letter_of_other_queue --invalid --yes order-1", 0)
