@@ -20,7 +20,6 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
-	"github.com/claimonce/claimonce/store/memstore"
 )
 
 // runAWSCommand makes the calls that the AWS CLI would make for the command in text.
@@ -81,7 +80,7 @@ func (h *harness) runJobs(url string, cfg adapter.Config, result error) int64 {
 		runs.Add(1)
 		return result
 	})
-	worker, err := workertest.NewConsumer("mail", source, memstore.New(), handler,
+	worker, err := workertest.NewConsumer("mail", source, workertest.NewStore(), handler,
 		consumer.Config{Recovery: dedupe.AtLeastOnce()})
 	basetest.Must(h.t, err)
 	ctx, cancel := context.WithTimeout(h.t.Context(), time.Hour)
