@@ -5,6 +5,14 @@ variable "warm_write_units" {
   default = 15000
 }
 
+variable "stopped" {
+  default = false
+}
+
+variable "schedule" {
+  default = "rate(5 minutes)"
+}
+
 variable "bank_key" {
   default   = "the-banks-secret"
   sensitive = true
@@ -44,6 +52,8 @@ module "claimonce" {
       function = {
         zip             = "function.zip"
         max_concurrency = 5
+        schedule        = var.schedule
+        stopped         = var.stopped
         environment     = { BANK_KEY = var.bank_key, TOPIC = aws_sns_topic.on_call.arn }
       }
     }

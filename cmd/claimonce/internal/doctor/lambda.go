@@ -39,7 +39,8 @@ func (c *checker) checkLambda(ctx context.Context, queue sqsconfig.QueueAttribut
 	}
 	c.addErrorFindingIf(!mapped, "no event source mapping connects the queue to the function",
 		"if the mapping targets an alias, pass --function NAME:ALIAS; if the function replaces another consumer, "+
-			"follow docs/migrating.md#switch; otherwise create one")
+			"follow docs/migrating.md#switch; if it was stopped for a restore or other maintenance, finish that first, "+
+			"or work could run twice; otherwise create one")
 	c.checkLambdaTimeouts(timeout, window, queue.Duration(sqstypes.QueueAttributeNameVisibilityTimeout))
 }
 
