@@ -17,6 +17,7 @@ import (
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
@@ -69,8 +70,7 @@ func checkCommandsInOutput(t *testing.T, h *harness) {
 	client := awssqs.NewFromConfig(h.aws())
 	parked, err := client.CreateQueue(t.Context(), &awssqs.CreateQueueInput{QueueName: new("parked")})
 	basetest.Must(t, err)
-	_, err = client.SendMessage(t.Context(), &awssqs.SendMessageInput{QueueUrl: parked.QueueUrl, MessageBody: new("1")})
-	basetest.Must(t, err)
+	(&refundApp{harness: h}).put(*parked.QueueUrl, "1", deadletter.AttributeSource, "refunds")
 	check(queues+table, "doctor -o refund"+queues, "dead-letters -o refund"+queues, "redrive -o refund"+queues)
 
 	h.store, err = dynamo.New(dynamodb.NewFromConfig(h.aws()), "app", dynamo.Config{})

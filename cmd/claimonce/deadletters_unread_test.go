@@ -14,6 +14,7 @@ import (
 
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
@@ -22,7 +23,8 @@ const onKafka = "-o refund --topic refunds --dead-letters refunds.dead --brokers
 // addDeadLetter puts a message straight into the dead-letter queue.
 func (s *refundApp) addDeadLetter(id string) {
 	s.t.Helper()
-	s.exec("send --queue refunds-dlq -o refund "+id+" 1", 0)
+	s.put(s.queue+"-dlq", "1", queue.DefaultKeyAttribute, id, queue.DefaultOperationAttribute, "refund",
+		deadletter.AttributeSource, "refunds")
 }
 
 func TestDeadLettersHeldByAnotherToolAreReported(t *testing.T) {
@@ -52,7 +54,7 @@ func TestDeadLettersHeldByAnotherToolAreReported(t *testing.T) {
 						second.Get("deadletters").Submit("Poll for messages").WantText("read 0 of about 1")
 					})
 				})
-				h.exec("redrive --yes "+flags, 0)
+				h.exec("redrive order-1 --yes "+flags, 0)
 				h.wantText("dead-letters "+flags, "no dead letters found")
 			})
 		})

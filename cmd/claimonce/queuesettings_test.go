@@ -14,8 +14,7 @@ func withQueueSetting(t *testing.T, name, value string, test func(t *testing.T, 
 	withCLI(t, func(t *testing.T, h *harness) {
 		w := newSQSEnv(h)
 		w.queue[name], w.dead[name] = value, value
-		w.open()
-		h.exec("send --queue refunds-dlq -o refund order-1 1", exitOK)
+		(&refundApp{harness: h, queue: w.open()}).addDeadLetter("order-1")
 		test(t, h)
 	})
 }

@@ -34,7 +34,8 @@ func TestOversizedMessageBlocksRedriveOnlyForItsGroup(t *testing.T) {
 					QueueUrl:    new("http://aws.invalid/000000000000/refunds-dlq" + suffix),
 					MessageBody: &m[1],
 					MessageAttributes: map[string]types.MessageAttributeValue{
-						queue.DefaultKeyAttribute: {DataType: new("String"), StringValue: new(m[1][:1])},
+						queue.DefaultKeyAttribute:  stringAttribute(m[1][:1]),
+						deadletter.AttributeSource: stringAttribute("refunds" + suffix),
 					},
 				}
 				if suffix != "" {
@@ -104,10 +105,11 @@ func TestRedriveSendsRawAndSNSWrappedMessagesUnchanged(t *testing.T) {
 			newSQSEnv(h).open()
 			in := newSQSSendInput("http://aws.invalid/000000000000/refunds-dlq",
 				outgoingMessage{key: c.key, body: c.body})
-			if _, err := awssqs.NewFromConfig(h.aws()).SendMessage(t.Context(), in); err != nil {
+			sent, err := awssqs.NewFromConfig(h.aws()).SendMessage(t.Context(), in)
+			if err != nil {
 				t.Fatal(err)
 			}
-			wantTexts(t, h.exec("redrive -o refund --default-operation refund --queue refunds --yes", 0), c.shown)
+			wantTexts(t, h.exec("redrive --yes "+onlyRefunds+" --message-id "+*sent.MessageId, 0), c.shown)
 			got := h.server.Messages("refunds")
 			if len(got) != 1 || got[0].Body != c.body || got[0].Attributes[queue.DefaultKeyAttribute] != c.key {
 				t.Errorf("got %+v, want %s with the key attribute %q", got, c.body, c.key)

@@ -41,7 +41,7 @@ func (s singleDeadLetterSource) Receive(context.Context, int) ([]*queue.Message,
 
 func (singleDeadLetterSource) Close(context.Context) error { return nil }
 
-// redrive tries to redrive a dead letter for the job "x", with IncludeInvalid set. It calls the meanwhile hook between
+// redrive tries to redrive a dead letter for the job "x", with every option set. It calls the meanwhile hook between
 // the preview and the redrive.
 func (b fixture) redrive(reason string, runBy time.Time, meanwhile func()) (sent bool, err error) {
 	ctx := b.t.Context()
@@ -57,7 +57,7 @@ func (b fixture) redrive(reason string, runBy time.Time, meanwhile func()) (sent
 	first := triage.DeadLetterFilter{Routing: triage.OperationRouting{Operations: []string{"job"}}, Limit: 1}
 	batch := must(b.ReceiveDeadLetters(ctx, redriver, first))
 	meanwhile()
-	err = batch.RedriveOne(ctx, batch.DeadLetters[0], ann, triage.RedriveOptions{IncludeInvalid: true})
+	err = batch.RedriveOne(ctx, batch.DeadLetters[0], ann, triage.RedriveOptions{IncludeInvalid: true, Named: true})
 	return sent, errors.Join(err, batch.Close(ctx))
 }
 

@@ -162,7 +162,7 @@ func (c *Console) redriveOne(
 	case rec.Revision != l.Record.Revision:
 		return conflictResult
 	}
-	err := dlq.batch.RedriveOne(ctx, l.DeadLetter, by, triage.RedriveOptions{IncludeInvalid: true})
+	err := dlq.batch.RedriveOne(ctx, l.DeadLetter, by, l.redriveOptions())
 	if errors.Is(err, store.ErrConflict) {
 		return conflictResult
 	}

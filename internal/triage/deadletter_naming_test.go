@@ -1,0 +1,60 @@
+package triage_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
+)
+
+// sqsReceipt is the receipt of an SQS dead letter.
+type sqsReceipt struct{ hasOrigin bool }
+
+func (r sqsReceipt) HasOrigin() bool { return r.hasOrigin }
+
+// deadLetterOfX returns a recent dead letter for the job "x". owner is the owner of the record that its worker saw.
+func deadLetterOfX(reason, owner string) *queue.Message {
+	identity := dlqmeta.IdentityOf(job("x"), owner)
+	identity.RunDeadline = time.Now().Add(time.Hour)
+	return &queue.Message{DeadLetterReason: reason, Identity: identity.String(), EnqueuedAt: time.Now()}
+}
+
+func exhaustOne(b fixture, id string) { b.exhaustJobs(id) }
+
+func TestOnlyLostRecordsAndUnknownOriginsNeedANamedRedrive(t *testing.T) {
+	for name, c := range map[string]struct {
+		arrange                func(fixture, string)
+		reason, owner, history string
+		receipt                any
+		wantNaming             bool
+	}{
+		"exhausted":                  {arrange: exhaustOne, reason: deadletter.Exhausted, owner: "w"},
+		"exhausted, record lost":     {arrange: stayQueued, reason: deadletter.Exhausted, owner: "w", wantNaming: true},
+		"unknown, record lost":       {arrange: stayQueued, reason: deadletter.OutcomeUnknown, wantNaming: true},
+		"reused key, record lost":    {arrange: stayQueued, reason: deadletter.KeyReuse, wantNaming: true},
+		"never claimed":              {arrange: stayQueued, reason: deadletter.Exhausted},
+		"malformed, never claimed":   {arrange: stayQueued, reason: deadletter.MalformedBody},
+		"moved by SQS, never seen":   {arrange: stayQueued, receipt: sqsReceipt{hasOrigin: true}},
+		"unknown origin":             {arrange: stayQueued, receipt: sqsReceipt{}, wantNaming: true},
+		"unknown origin, a key paid": {arrange: fixture.pay, receipt: sqsReceipt{}, wantNaming: true},
+		"malformed, record lost": {
+			arrange: stayQueued, reason: deadletter.MalformedBody, history: `{"state":"completed"}`, wantNaming: true,
+		},
+	} {
+		withFixture(t, func(t *testing.T, b fixture) {
+			c.arrange(b, "x")
+			m := deadLetterOfX(c.reason, c.owner)
+			m.Receipt = c.receipt
+			m.Attributes = []queue.Attribute{{Name: deadletter.AttributeHistory, Value: []byte(c.history)}}
+			l := must(b.PreviewRedrive(t.Context(), triage.DeadLetterFilter{}, m))
+			opts := triage.RedriveOptions{IncludeInvalid: true}
+			basetest.WantEqual(t, name+": redriven in bulk", l.ShouldRedrive(opts), !c.wantNaming)
+			opts.Named = true
+			basetest.WantEqual(t, name+": redriven by name", l.ShouldRedrive(opts), true)
+		})
+	}
+}
