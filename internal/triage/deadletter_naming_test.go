@@ -58,3 +58,11 @@ func TestOnlyLostRecordsAndUnknownOriginsNeedANamedRedrive(t *testing.T) {
 		})
 	}
 }
+
+// The request may have been sent again under a new key, and its dead letter discarded.
+func TestReusedKeyNeedsInvalidEvenAfterItsRecordHasExpired(t *testing.T) {
+	withFixture(t, func(t *testing.T, b fixture) {
+		l := must(b.PreviewRedrive(t.Context(), triage.DeadLetterFilter{}, deadLetterOfX(deadletter.KeyReuse, "w")))
+		basetest.WantEqual(t, "redriven", l.ShouldRedrive(triage.RedriveOptions{Named: true}), false)
+	})
+}
