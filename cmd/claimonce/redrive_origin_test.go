@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -90,6 +91,19 @@ func TestRedriveSkipsAnotherQueuesDeadLettersUnlessItWasRenamed(t *testing.T) {
 		h.exec(redrive+" --renamed-queue mail=refunds,other=refunds", exitOK)
 		s.wantBodies("refunds", "order-1", "order-2")
 		s.wantBodies("dead")
+	})
+}
+
+// This only previews the redrive, because the emulator has a single account.
+func TestRedriveToAnotherAccountPrintsTheFlagThatItNeeds(t *testing.T) {
+	withCLI(t, func(_ *testing.T, h *harness) {
+		s := newRefundApp(h)
+		s.addDeadLetter("order-1")
+		const flag = "--renamed-queue 000000000000/refunds=refunds"
+		redrive := "redrive order-1 -o refund --dead-letters refunds-dlq --queue " +
+			strings.Replace(s.queue, "000000000000", "111111111111", 1)
+		h.wantText(redrive, "does not show that queue's account", "111111111111", flag, "0 to redrive")
+		h.wantText(redrive+" "+flag, "1 to redrive")
 	})
 }
 
