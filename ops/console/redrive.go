@@ -78,7 +78,7 @@ func (c *Console) redrive(ctx context.Context, req authorizedRequest, dlq *recei
 func (c *Console) planRedrive(req authorizedRequest, dlq *receivedDLQBatch) (actionConfirmationForm, error) {
 	f := actionConfirmationForm{
 		Path: "redrive", Queue: dlq.queue, Reason: req.formValue("reason"),
-		Title: redriveTitle, Button: "Redrive", CannotPayAgain: true,
+		Title: redriveTitle, Button: "Redrive", CannotPayAgain: true, GroupsAreSafe: req.formValue("safe-groups") != "",
 	}
 	items, err := req.selectedRowIDs()
 	for _, l := range dlq.deadLetters {
@@ -109,6 +109,7 @@ func (c *Console) addRedriveToForm(f *actionConfirmationForm, user User, dlq *re
 	}
 	f.addWarning(l.Precondition)
 	f.addWarning(l.SharedTopicWarning())
+	f.addConsumerGroups(l.SharedBy)
 	f.CannotPayAgain = f.CannotPayAgain && l.IsSafeToRedrive()
 	if l.NeedsWarning() {
 		f.addWarning("The operation can take effect twice. " +
@@ -135,6 +136,10 @@ func (c *Console) addRedriveToForm(f *actionConfirmationForm, user User, dlq *re
 		}
 	}
 	f.ReadyRows = append(f.ReadyRows, row)
+}
+
+func (f *actionConfirmationForm) addConsumerGroups(groups []string) {
+	f.ConsumerGroups = slices.Compact(slices.Sorted(slices.Values(append(f.ConsumerGroups, groups...))))
 }
 
 // proposalID returns an ID that is stable across polls, so that a proposal can still be approved after the dead letter

@@ -7,7 +7,7 @@
 //
 // Counting requires the Describe permission on all the topics, the worker's group and the redrive group. Viewing dead
 // letters requires Read on the dead-letter topic and the redrive group. Only a redrive requires Write, on each
-// destination topic.
+// destination topic. A redrive can detect only those other groups of a topic on which the user has Describe.
 //
 // This package's API is not promised: any release may change it.
 package kafkaadmin
