@@ -39,8 +39,8 @@ func (c *checker) checkLambda(ctx context.Context, queue sqsconfig.QueueAttribut
 	}
 	c.addErrorFindingIf(!mapped, "no event source mapping connects the queue to the function",
 		"if the mapping targets an alias, pass --function NAME:ALIAS; if the function replaces another consumer, "+
-			"follow docs/migrating.md#switch; if it was stopped for a restore or other maintenance, finish that first, "+
-			"or work could run twice; otherwise create one")
+			"follow docs/migrating.md#switch; if it was stopped for a restore or other maintenance, "+
+			"finish that first, or work could run twice; otherwise create one")
 	c.checkLambdaTimeouts(timeout, window, queue.Duration(sqstypes.QueueAttributeNameVisibilityTimeout))
 }
 
@@ -100,8 +100,8 @@ func (c *checker) checkLambdaTimeouts(timeout, window, visibility time.Duration)
 // https://docs.aws.amazon.com/lambda/latest/dg/with-sqs-filtering.html.
 func (c *checker) checkEventSourceMapping(m types.EventSourceMappingConfiguration) {
 	c.addErrorFindingIf(!isMappingEnabled(m), "the mapping is disabled: messages wait until they expire",
-		"if it was disabled for a migration, a restore or other maintenance, finish that first, "+
-			"or work could run twice; otherwise enable the mapping")
+		"if it was disabled for a migration, a restore or other maintenance, "+
+			"finish that first, or work could run twice; otherwise enable the mapping")
 	// Never advise removing the filter. Any earlier version of the function would run the messages that it excludes.
 	c.addWarningFindingIf(m.FilterCriteria != nil && len(m.FilterCriteria.Filters) > 0,
 		"the mapping has a filter: Lambda deletes non-matching messages without dead-lettering them",
