@@ -49,6 +49,9 @@ func TestSecondRequestIsBlockedWithActionableReason(t *testing.T) {
 		"a client that ignores cancellation": func(ctx context.Context, b *bank) error {
 			return b.pay(context.WithoutCancel(ctx), "pay/504 pay/200")
 		},
+		"a failover to another host": func(ctx context.Context, b *bank) error {
+			return errors.Join(b.pay(ctx, "pay/504"), newBank(t, 1).pay(ctx, "pay/200"))
+		},
 		"a step that ignores the error": func(ctx context.Context, b *bank) error {
 			_ = b.pay(ctx, "pay/504 pay/200")
 			return nil
@@ -61,7 +64,7 @@ func TestSecondRequestIsBlockedWithActionableReason(t *testing.T) {
 		onBothProtocols(t, name, func(t *testing.T, b *bank) {
 			r := inStep(t, func(ctx context.Context) error { return effect(ctx, b) })
 			b.want(t, r.State, inDoubt, 1)
-			for _, want := range []string{"a second HTTP request", "retries and redirects", "provider.ReadOnly"} {
+			for _, want := range []string{"a second HTTP request", "retries, failovers", "provider.ReadOnly"} {
 				if !strings.Contains(r.Record.Reason, want) {
 					t.Errorf("got reason %q, want it to contain %q", r.Record.Reason, want)
 				}

@@ -79,7 +79,7 @@ func TestStepNoticesARedirectThatAnSDKHides(t *testing.T) {
 				return errors.Join(b.sdkCall(ctx, method, "302?/200"), b.sdkCall(ctx, http.MethodGet, "200"))
 			}))
 			statusPage := newBank(t, 1).URL + "/200"
-			wantRedirected(t, inStep(t, func(ctx context.Context) error {
+			wantRedirected(t, underSameKey(t, func(ctx context.Context) error {
 				return b.sdkCall(ctx, method, "302?"+statusPage)
 			}))
 		})

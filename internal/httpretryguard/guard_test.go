@@ -2,6 +2,7 @@ package httpretryguard_test
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"net"
 	"net/http/httptrace"
@@ -47,7 +48,7 @@ func send(ctx context.Context, host string) bool {
 	return !c.closed
 }
 
-func TestSecondRequestIsBlockedBasedOnHost(t *testing.T) {
+func TestSecondRequestIsBlockedUnlessOneFetchesCloudCredentials(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		first, second string
@@ -58,8 +59,15 @@ func TestSecondRequestIsBlockedBasedOnHost(t *testing.T) {
 		{"bank.test:80", "bank.test", false},
 		{"", "", false},
 		{"169.254.bank.test", "169.254.bank.test", false},
-		{"login.test", "bank.test", true},
-		{"bank.test:8443", "bank.test", true},
+		{"bank.test", "backup.test", false},
+		{"bank.test:8443", "bank.test", false},
+		{"sts.bank.test", "bank.test", false},
+		{"sts.s3.amazonaws.com", "bank.test", false},
+		{"sts.amazonaws.com", "bank.test", true},
+		{"sts.us-east-1.amazonaws.com:443", "bank.test", true},
+		{"sts-fips.us-gov-west-1.amazonaws.com", "bank.test", true},
+		{"sts.cn-north-1.amazonaws.com.cn", "bank.test", true},
+		{"sts.eu-west-1.api.aws", "bank.test", true},
 		{"169.254.169.254", "169.254.169.254", true},
 		{"[fd00:ec2::23]", "[fd00:ec2::23]", true},
 	} {
@@ -79,7 +87,7 @@ func TestContextIsCanceledBeforeSecondRequestConnects(t *testing.T) {
 	ctx, _ := httpretryguard.WithGuard(t.Context(), &lease{}, true)
 	first := connect(ctx, "bank.test:443")
 	writeHeader(ctx, "bank.test")
-	httptrace.ContextClientTrace(ctx).GetConn("bank.test:443")
+	httptrace.ContextClientTrace(ctx).GetConn("backup.test:443")
 	if cause := context.Cause(ctx); !errors.Is(cause, httpretryguard.ErrBlocked) ||
 		!errors.Is(cause, context.Canceled) {
 		t.Errorf("got cause %v, want it to match both ErrBlocked and context.Canceled", cause)
@@ -91,11 +99,11 @@ func TestContextIsCanceledBeforeSecondRequestConnects(t *testing.T) {
 
 // The trace hooks don't identify which request is writing its header, so the guard must close every connection that the
 // duplicate request might be using, not just the most recent one.
-func TestConcurrentRequestsToSameHostCloseBothConnections(t *testing.T) {
+func TestConcurrentRequestsCloseBothConnections(t *testing.T) {
 	t.Parallel()
 	ctx, _ := httpretryguard.WithGuard(t.Context(), &lease{}, true)
-	earlier := connect(ctx, "login.test:443")
-	writeHeader(ctx, "login.test")
+	earlier := connect(ctx, "sts.amazonaws.com:443")
+	writeHeader(ctx, "sts.amazonaws.com")
 	a, b := connect(ctx, "bank.test:443"), connect(ctx, "bank.test:443")
 	writeHeader(ctx, "bank.test")
 	writeHeader(ctx, "bank.test")
@@ -133,12 +141,12 @@ func TestAllowedRequestDoesNotCloseConnections(t *testing.T) {
 	ctx, guard := httpretryguard.WithGuard(t.Context(), &lease{}, true)
 	send(ctx, "bank.test")
 	shared := connect(ctx, "bank.test:443")
-	if !send(ctx, "audit.test") || shared.closed {
-		t.Error("a request to another host closed a connection during the step")
+	if !send(ctx, "169.254.169.254") || shared.closed {
+		t.Error("a request for credentials closed a connection during the step")
 	}
 	guard.End()
-	if !send(ctx, "audit.test") || shared.closed {
-		t.Error("a request to another host closed a connection after the step")
+	if !send(ctx, "169.254.169.254") || shared.closed {
+		t.Error("a request for credentials closed a connection after the step")
 	}
 }
 
@@ -199,5 +207,43 @@ func TestExpiredLeaseDoesNotBlockRequestsAfterStepEnds(t *testing.T) {
 	outer.End()
 	if !send(outerCtx, "bank.test") || !send(innerCtx, "bank.test") {
 		t.Error("a request was blocked after the step had ended")
+	}
+}
+
+// net/http sends no Referer when it follows a redirect from https to http.
+func TestBodilessPlaintextRequestAfterTLSCountsAsRedirect(t *testing.T) {
+	t.Parallel()
+	type request struct {
+		host          string
+		secure, posts bool
+	}
+	payment, page := request{"bank.test", true, true}, request{"status.test", false, false}
+	for name, c := range map[string]struct {
+		requests []request
+		want     bool
+	}{
+		"a page on http":              {[]request{payment, page}, true},
+		"a read after that page":      {[]request{payment, page, {"bank.test", true, false}}, true},
+		"a 307 that resends the body": {[]request{payment, {"bank.test", false, true}}, false},
+		"a read on https":             {[]request{payment, {"bank.test", true, false}}, false},
+		"no TLS at all":               {[]request{{"bank.test", false, true}, page}, false},
+		"a request for credentials":   {[]request{payment, {"169.254.169.254", false, false}}, false},
+	} {
+		ctx, guard := httpretryguard.WithGuard(t.Context(), &lease{}, false)
+		trace := httptrace.ContextClientTrace(ctx)
+		for _, r := range c.requests {
+			info := httptrace.GotConnInfo{Conn: &conn{}}
+			if r.secure {
+				info.Conn = tls.Client(info.Conn, nil)
+			}
+			trace.GotConn(info)
+			writeHeader(ctx, r.host)
+			if r.posts {
+				trace.WroteHeaderField("Content-Length", []string{"2"})
+			}
+		}
+		if got := guard.End().Redirected(); got != c.want {
+			t.Errorf("%s: got Redirected() = %t, want %t", name, got, c.want)
+		}
 	}
 }

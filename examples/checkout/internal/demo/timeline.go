@@ -52,8 +52,8 @@ func (c timelineClient) postEvent(ctx context.Context, key, tone, title, text st
 	if c == "" {
 		return
 	}
-	// During a charge, claimonce blocks a second HTTP request to the same host, because it could pay twice. The
-	// timeline shares its host with the demo's bank, so ReadOnly must exempt this request.
+	// During a charge, claimonce blocks a second HTTP request, because it could pay twice, so ReadOnly must exempt
+	// this one.
 	ctx, cancel := context.WithTimeout(provider.ReadOnly(context.WithoutCancel(ctx)), time.Second)
 	defer cancel()
 	body, _ := json.Marshal(timelineEvent{time.Now(), tone, title, text})
