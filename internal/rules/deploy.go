@@ -26,6 +26,8 @@ const (
 	reasonKeyExpired     = "the provider may have forgotten an earlier attempt"
 	reasonKeyNotReliedOn = "key_not_relied_on: only its key protects an earlier attempt, " +
 		"and this worker's recovery does not rely on keys"
+	reasonUnprotectedAttempt = "unprotected_attempt: an attempt under AtLeastOnce may have taken effect; " +
+		"search by the request's details"
 	reasonJobOverSteps = "job_over_steps: a Job would repeat the steps that were started; " +
 		"deploy the handler with those steps again"
 	reasonStepsNotVouchedFor = "steps_not_vouched_for: " +
@@ -50,14 +52,17 @@ func PreventsRepeat(rec *store.Record) bool {
 	return rec.State == store.StateRetryable && reliesOnDownstreamKey(rec)
 }
 
-// checkProviderWillDedupe returns the reason why the provider might not recognize a retry as a duplicate: either the
-// provider may have forgotten the downstream key, or this worker is not configured to expect deduplication. It returns
-// the zero value if the provider will deduplicate the retry or does not need to.
+// checkProviderWillDedupe returns the reason why the provider might not recognize a retry as a duplicate: the provider
+// may have forgotten the downstream key, the earlier attempt may not have sent one, or this worker is not configured to
+// expect deduplication. It returns the zero value if the provider will deduplicate the retry or does not need to.
 func (m *stateMachine) checkProviderWillDedupe(rec *store.Record, e Claim) codedReason {
 	// The provider may deduplicate only some of a handler's steps. Count on deduplication only if the record shows
 	// which step was interrupted, because the new handler could otherwise begin with a step that is not deduplicated.
 	stepReliesOnKey := e.StepReliesOnKey && interruptedStepIndex(rec) >= 0
+	allowsRepeats := e.Mode == store.Rerun && m.DownstreamKeyTTL <= 0
 	switch {
+	case hasUnprotectedAttempt(rec) && !allowsRepeats:
+		return codedReason{store.ReasonUnprotectedAttempt, reasonUnprotectedAttempt}
 	case m.downstreamKeyExpired(rec.MayHaveUnrecordedEffect()):
 		return codedReason{store.ReasonKeyExpired, reasonKeyExpired}
 	// A retry is safe only if the provider deduplicates it, but this worker is not configured to assume that it will.
@@ -65,6 +70,12 @@ func (m *stateMachine) checkProviderWillDedupe(rec *store.Record, e Claim) coded
 		return codedReason{store.ReasonKeyNotReliedOn, reasonKeyNotReliedOn}
 	}
 	return codedReason{}
+}
+
+// hasUnprotectedAttempt reports whether an attempt under AtLeastOnce may have taken effect, and nobody has checked.
+func hasUnprotectedAttempt(rec *store.Record) bool {
+	return rec.UnknownEffect == store.UnknownEffectOpen && rec.Recovery.Mode == store.Rerun &&
+		rec.Downstream.KeyExpiresAt.IsZero()
 }
 
 // checkHandlerCompatible returns the reason why this claim's handler cannot safely resume from the recorded steps, or
@@ -136,7 +147,8 @@ func WasPlainHandlerRejected(rec *store.Record) bool {
 // ProviderMayNotDedupe reports whether a claim marked the outcome unknown because the provider might not have
 // recognized a retry as a duplicate.
 func ProviderMayNotDedupe(rec *store.Record) bool {
-	return rec.ReasonCode == store.ReasonKeyNotReliedOn || rec.ReasonCode == store.ReasonKeyExpired
+	return rec.ReasonCode == store.ReasonKeyNotReliedOn || rec.ReasonCode == store.ReasonKeyExpired ||
+		rec.ReasonCode == store.ReasonUnprotectedAttempt
 }
 
 // downstreamKeyExpired reports whether an attempt may have had a side effect and it is too late to repeat its request.
@@ -145,10 +157,36 @@ func (m *stateMachine) downstreamKeyExpired(mayHaveEffect bool) bool {
 	return mayHaveEffect && !deadline.IsZero() && m.laterNow.After(deadline)
 }
 
+// keyExpiredSinceClaim is like downstreamKeyExpired, but for a running attempt. If the key had already expired at the
+// claim, an operator has allowed this attempt after checking with the provider, so it may send its request.
+func (m *stateMachine) keyExpiredSinceClaim(mayHaveEffect bool) bool {
+	allowedByOperator := restartKeptKeys(m.rec) && m.RepeatDeadline(m.rec).Before(m.rec.Lease.ClaimedAt)
+	return m.downstreamKeyExpired(mayHaveEffect) && !allowedByOperator
+}
+
+// keyFirstSentAt returns the earliest time at which the provider may have seen rec's current downstream keys. A
+// provider may count a key's lifetime from then, even if that request failed. The result is zero between the decision
+// to allow a retry and the next claim, because that retry does not depend on the key.
+func keyFirstSentAt(rec *store.Record) time.Time {
+	if restartKeptKeys(rec) && !rec.Retry.FirstAttemptAt.IsZero() {
+		return rec.CreatedAt
+	}
+	return rec.Retry.FirstAttemptAt
+}
+
+// restartKeptKeys reports whether an operator has ever allowed a retry without changing the downstream keys.
+func restartKeptKeys(rec *store.Record) bool {
+	rotations := rec.Downstream.KeyEpoch
+	if rotations > rec.Retry.Restarts { // Only the first retry of an imported record skips keys.
+		rotations = max(rotations-MaxLostKeyRotations, 0)
+	}
+	return rec.Retry.Restarts > rotations
+}
+
 // RepeatDeadline returns the last moment at which a request of rec may be sent again, or the zero time if there is no
 // limit. It checks the stored expiry as well as the configured key TTL, because a deploy may have changed the TTL.
 func (r Rules) RepeatDeadline(rec *store.Record) time.Time {
-	stored, configured := rec.Downstream.KeyExpiresAt, KeyExpiry(rec.Retry.FirstAttemptAt, r.DownstreamKeyTTL)
+	stored, configured := rec.Downstream.KeyExpiresAt, KeyExpiry(keyFirstSentAt(rec), r.DownstreamKeyTTL)
 	if stored.IsZero() || !configured.IsZero() && configured.Before(stored) {
 		return configured
 	}

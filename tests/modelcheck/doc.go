@@ -23,6 +23,8 @@
 //     1 in 10,000.
 //   - Handlers stop at a step's first error unless it is a decline. They send no messages and use no labels.
 //   - Operators report outcomes correctly.
+//   - A key's lifetime starts again after an operator's retry, which allows more retries than the rules do. Package
+//     rollingdeploy checks the real limit, against a provider that counts from its first request.
 //   - No worker pauses for longer than the record's retention period (the window).
 //   - All workers run one version of one consumer. Package rollingdeploy models deploys, and package runbooks
 //     models operators and restores.

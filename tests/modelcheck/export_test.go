@@ -56,6 +56,7 @@ func Compare(seed uint64, steps int) string {
 			}
 			if d.Write {
 				whole, id = *d.Next, rd.next
+				whole.Retry.Restarts = 0 // See the assumptions in the package comment.
 				// After an operator's override, the record has no owner until the next claim.
 				owned = whole.Lease.Owner == mine || owned && whole.Lease.Owner != nobody
 			}

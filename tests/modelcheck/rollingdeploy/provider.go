@@ -17,6 +17,29 @@ type providerEffectState struct {
 	key       downstreamKeyID
 	keyUse    downstreamKeyUse
 	old       bool // the key has already aged by someHours
+	// unchecked is true if the effect happened under AtLeastOnce, and no operator has chosen to repeat it. It is not
+	// protected, but a version with any other recovery strategy must not repeat it.
+	unchecked bool
+}
+
+// A seenKey is an idempotency key that the provider received in a request without an effect. The provider runs a later
+// request with that key, but still counts the key's lifetime from the first.
+type seenKey struct {
+	remembered bool
+	key        downstreamKeyID
+	old        bool // the key has already aged by someHours
+}
+
+// agedBy is the counterpart of [providerEffectState.expireKey].
+func (k seenKey) agedBy(span time.Duration) seenKey {
+	switch {
+	case !k.remembered, span == aWhile:
+		return k
+	case span == someHours && !k.old:
+		k.old = true
+		return k
+	}
+	return seenKey{}
 }
 
 // A downstreamKeyUse describes how a request passed its key to the provider.
@@ -50,7 +73,7 @@ func (s *providerEffectState) executeAndDetectRepeat(request providerEffectState
 	if sameKey && s.keyUse == asIdempotencyKey && request.keyUse == asIdempotencyKey {
 		return false
 	}
-	repeated = s.protected
+	repeated = s.protected || s.unchecked && request.protected
 	*s = request
 	return repeated
 }

@@ -91,7 +91,8 @@ func (c *decisionCache) internRecord(rec store.Record) recordID {
 	rec.EndedAt = time.Time{}
 	rec.EndedBy = ""
 	rec.DecidedAt = time.Time{}
-	rec.Retry.Restarts = 0              // Restarts matter only for old messages, which are not modeled.
+	// Old messages are not modeled, so it only matters whether a restart has kept the downstream keys.
+	rec.Retry.Restarts = min(rec.Retry.Restarts, rec.Downstream.KeyEpoch+1)
 	rec.Lease.HeartbeatAt = time.Time{} // HeartbeatAt only delays lookups, and in-flight requests are not modeled.
 	if rec.State != store.StateInProgress {
 		rec.Lease.LockedUntil = time.Time{}
