@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -112,8 +113,8 @@ func TestWrappedNilDoesNotRepeatAPaymentOutsideAStep(t *testing.T) {
 	}
 }
 
-// This success looks like a dropped error, but rejecting it would pay the store credit and then the refund too.
-func TestFallbackOutsideAStepCompletesTheOperation(t *testing.T) {
+// This success looks like a dropped error, but a retry would pay the store credit and then the refund too.
+func TestFallbackOutsideAStepIsLeftToAnOperator(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(_ *testing.T, h *harness) {
 		h.Config.Recovery = dedupe.AtMostOnce()
@@ -124,7 +125,24 @@ func TestFallbackOutsideAStepCompletesTheOperation(t *testing.T) {
 		h.Queue.Send(message("k", `{}`))
 		h.RunWorkerFor(time.Hour)
 		h.WantRuns("k", 1)
-		h.WantState("k", store.StateCompleted)
+		h.WantState("k", store.StateUnknown)
+		h.WantDeadLetter("m-k", deadletter.OutcomeUnknown)
+	})
+}
+
+func TestHandlerThatIgnoresAnOutageIsSlowedDown(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, h *harness) {
+		h.Config.Recovery = dedupe.AtMostOnce()
+		h.Handle = func(ctx context.Context, op *dedupe.Operation, o order) (string, error) {
+			_, _ = stepReturning("", dedupe.Unavailable(errBroken))(ctx, op, o)
+			return "done", nil
+		}
+		h.SendMany("k", 500)
+		h.RunWorkerFor(time.Minute)
+		if runs := len(h.IDsInRunOrder()); runs > 250 {
+			t.Errorf("got %d operations that need an operator, want most of the 500 to wait", runs)
+		}
 	})
 }
 

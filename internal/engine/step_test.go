@@ -170,7 +170,8 @@ func TestOperationIsSafeForConcurrentUse(t *testing.T) {
 				})
 			}
 			wg.Wait()
-			return nil
+			_, err := step(ctx, op, "step-0", nil)
+			return err
 		})
 		if s.State != store.StateCompleted {
 			t.Errorf("got %v, want completed", s.State)

@@ -1,0 +1,47 @@
+package consumer
+
+import (
+	"bytes"
+	"cmp"
+	"path"
+	"slices"
+
+	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
+	"github.com/claimonce/claimonce/internal/broker/reconcilegroup"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
+	"github.com/claimonce/claimonce/store"
+)
+
+// senderKeyAttribute is set by the SQS and Kafka senders to the key of the operation that sent an outbox message.
+const senderKeyAttribute = "Operation-Key"
+
+// deadLetterOwnMessage returns the settlement for a message that would be skipped because of the record that sent it.
+func (t *deliveryTask) deadLetterOwnMessage() queue.Settlement {
+	t.Event.Outcome = outcome.KeyReuse // as for a record of SendTx or an HTTP route
+	t.Event.Skipped = false
+	return deadLetterSettlement(deadletter.OperationNameShared, "the operation under this key sent this message, "+
+		"so its work may not have been done; keep the message and follow "+dlqmeta.SharedNameDocLink)
+}
+
+// wasSentBy reports whether the message is one of rec's own outbox messages, as when an API calls dedupe.Do with the
+// worker's operation name. In that case rec shows only that the work was requested, so it must not be skipped.
+func (t *deliveryTask) wasSentBy(rec *store.Record) bool {
+	m := t.Message
+	attribute := func(name string) string {
+		value, _, _ := m.Attribute(name)
+		return value
+	}
+	if rec.Result == nil || len(rec.Result.OutboxMessages) == 0 || attribute(senderKeyAttribute) != rec.Key.ID {
+		return false
+	}
+	queueName, _ := reconcilegroup.SQSQueueName(t.route.cfg.Source.Describe().Name)
+	return slices.ContainsFunc(rec.Result.OutboxMessages, func(sent store.OutboxMessage) bool {
+		bodyUnreadable := sent.Encoding != "" || rec.Result.Replay != store.ReplayStored // encoded or erased
+		return path.Base(sent.To) == cmp.Or(m.Topic, queueName) &&
+			sent.Key == attribute(queue.DefaultKeyAttribute) &&
+			sent.Operation == attribute(queue.DefaultOperationAttribute) &&
+			(bodyUnreadable || bytes.Equal(sent.Body, m.Body))
+	})
+}
