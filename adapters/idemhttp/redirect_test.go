@@ -97,7 +97,7 @@ func TestKeyFollowsARedirectUnderNewFingerprintSettings(t *testing.T) {
 
 // A router's trailing-slash redirect is indistinguishable from a handler that creates a parcel and then redirects to
 // the list of parcels.
-func TestSuspectedRouterRedirectIsLoggedAndReplayed(t *testing.T) {
+func TestSuspectedRouterRedirectLeavesTheOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	for location, wantAdvice := range map[string]bool{
 		"/parcels": true, "//shop.test/Parcels?page=1": true, "/parcels/5": false, "/parcels/": false,
@@ -105,8 +105,12 @@ func TestSuspectedRouterRedirectIsLoggedAndReplayed(t *testing.T) {
 		h := newHarness(t, memstore.New()).under(dedupe.AtMostOnce())
 		h.ServeInProcess(h.ProtectedHandler(set("Location", location), say(301, "")))
 		h.Client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-		h.PostAndWantResponse("301", target("/parcels/", ""))
-		h.PostAndWantResponse("301 replayed", target("/parcels/", ""))
+		first, second := "301", "301 replayed"
+		if wantAdvice {
+			first, second = pending, pending
+		}
+		h.PostAndWantResponse(first, target("/parcels/", ""))
+		h.PostAndWantResponse(second, target("/parcels/", ""))
 		h.PostAndWantResponse(reuse, target("/parcels", ""))
 		if h.Runs.Load() != 1 || strings.Contains(h.Log.String(), "not the router") != wantAdvice {
 			t.Errorf("%s: got %d runs and the log %q, want one run (router warning expected: %t)",
