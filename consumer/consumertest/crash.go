@@ -24,7 +24,8 @@ import (
 //
 // Create your fake providers inside test, and count their side effects at the end. They must behave the same way in
 // every run, and test must not call t.Parallel. Even a correct handler can end up as [Unknown] if it uses
-// dedupe.AtMostOnce or if a step is declined after a crash.
+// dedupe.AtMostOnce or if a step is declined after a crash. A run always fails if the handler's success is rejected,
+// as when it ignores its last step's error.
 //
 // # What it finds
 //

@@ -94,7 +94,7 @@ const assumed = `<AssumeRoleResponse><AssumeRoleResult><Credentials>
 	<AccessKeyId>id</AccessKeyId><SecretAccessKey>secret</SecretAccessKey><SessionToken>token</SessionToken>
 	<Expiration>2999-01-01T00:00:00Z</Expiration></Credentials></AssumeRoleResult></AssumeRoleResponse>`
 
-func TestSTSRequestNeedsReadOnlyIfItSharesTheHost(t *testing.T) {
+func TestSTSRequestToACustomEndpointNeedsReadOnly(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		host     string
@@ -102,7 +102,8 @@ func TestSTSRequestNeedsReadOnlyIfItSharesTheHost(t *testing.T) {
 		want     store.State
 		payments int32
 	}{
-		"separate host":                    {"sts.test", false, completed, 1},
+		"public endpoint":                  {"sts.eu-west-1.amazonaws.com", false, completed, 1},
+		"separate host":                    {"sts.test", false, unknown, 0},
 		"same host, as in an emulator":     {"sqs.test", false, unknown, 0},
 		"same host with provider.ReadOnly": {"sqs.test", true, completed, 1},
 	} {

@@ -102,7 +102,7 @@ func throughProxy(t *testing.T, b *bank) *http.Client {
 	return b.Client()
 }
 
-func TestRetriesAreDetectedPerTargetHostThroughAProxy(t *testing.T) {
+func TestRetriesAreDetectedThroughAProxy(t *testing.T) {
 	t.Parallel()
 	for name, first := range map[string]http.HandlerFunc{
 		"a retry": status(500), "a retry in a new tunnel": status(500, "Connection", "close"),
@@ -119,7 +119,7 @@ func TestRetriesAreDetectedPerTargetHostThroughAProxy(t *testing.T) {
 		login, b := newBank(t, protocol, nil), newBank(t, protocol, nil)
 		client := throughProxy(t, b)
 		got := guarded(t, func(ctx context.Context) error {
-			if err := post(ctx, client, login.URL+"/token"); err != nil {
+			if err := post(provider.ReadOnly(ctx), client, login.URL+"/token"); err != nil {
 				return err
 			}
 			return post(ctx, client, b.URL)

@@ -173,7 +173,7 @@ func TestOAuthStyleDetectionIsBlockedUnlessReadOnly(t *testing.T) {
 		payments int32
 	}{
 		"no workaround":      {oauth2.AuthStyleAutoDetect, same, unknown, 0},
-		"explicit AuthStyle": {oauth2.AuthStyleInParams, same, completed, 1},
+		"explicit AuthStyle": {oauth2.AuthStyleInParams, same, unknown, 0},
 		"provider.ReadOnly":  {oauth2.AuthStyleAutoDetect, provider.ReadOnly, completed, 1},
 	} {
 		onBothProtocols(t, name, func(t *testing.T, protocol int) {
@@ -288,12 +288,13 @@ func TestRequestsThatBypassRetryGuardPayTwice(t *testing.T) {
 		_ = pay()
 		b.want(t, got, unknown, 2)
 	})
-	t.Run("a redirect to another host", func(t *testing.T) {
-		t.Parallel()
-		other := newBank(t, 1, nil)
-		b := newBank(t, 1, status(307, "Location", other.URL))
-		got := guarded(t, func(ctx context.Context) error { return post(ctx, b.Client(), b.URL) })
-		b.want(t, got, completed, 1)
-		other.want(t, got, completed, 1)
-	})
+}
+
+func TestRedirectToAnotherHostIsBlocked(t *testing.T) {
+	t.Parallel()
+	other := newBank(t, 1, nil)
+	b := newBank(t, 1, status(307, "Location", other.URL))
+	got := guarded(t, func(ctx context.Context) error { return post(ctx, b.Client(), b.URL) })
+	b.want(t, got, unknown, 1)
+	other.want(t, got, unknown, 0)
 }

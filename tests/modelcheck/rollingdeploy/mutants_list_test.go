@@ -153,7 +153,7 @@ func keyExpiryMutants() []mutant {
 	return []mutant{
 		{
 			name: "a claim does not record that it relies on keys", breaks: rollingdeploy.EffectAtMostOnce,
-			scenario: mixOf(sameKey, lookup),
+			scenario: mixOf(sameKey, version(rollingdeploy.AtLeastOnce, rollingdeploy.Call)),
 			step: after[rules.Claim](func(_, next *store.Record, _ time.Time) {
 				next.Downstream.KeyExpiresAt = time.Time{}
 			}),
