@@ -17,9 +17,16 @@ type providerEffectState struct {
 	key       downstreamKeyID
 	keyUse    downstreamKeyUse
 	old       bool // the key has already aged by someHours
-	// unchecked is true if the effect happened under AtLeastOnce, and no operator has chosen to repeat it. It is not
+	// unchecked is true if the effect happened under AtLeastOnce, and nobody has chosen to repeat it. It is not
 	// protected, but a version with any other recovery strategy must not repeat it.
 	unchecked bool
+}
+
+// acceptRepeats allows any version to repeat the effects that happened under AtLeastOnce.
+func (s *worldState) acceptRepeats() {
+	for i := range s.accounts {
+		s.accounts[i].unchecked = false
+	}
 }
 
 // A seenKey is an idempotency key that the provider received in a request without an effect. The provider runs a later
