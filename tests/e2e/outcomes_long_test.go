@@ -45,14 +45,14 @@ func outcomes() map[string]outcomeCase {
 			false, store.StateCompleted, 2,
 		},
 		"refused-joined": {
-			errors.Join(io.EOF, dedupe.NotCommitted(dialError(syscall.ECONNREFUSED))), false, store.StateCompleted, 2,
+			errors.Join(io.EOF, dedupe.NotCommitted(dialError(syscall.ECONNREFUSED))), true, store.StateUnknown, 1,
 		},
 		"no-such-host": {dedupe.NotCommitted(noHost), false, store.StateCompleted, 2},
 		"permanent": {
 			fmt.Errorf("charge: %w", dedupe.Permanent(errPlain)), false, store.StateFailed, 1,
 		},
 		"permanent-joined": {
-			errors.Join(errPlain, fmt.Errorf("charge: %w", dedupe.Permanent(errPlain))), false, store.StateFailed, 1,
+			errors.Join(errPlain, fmt.Errorf("charge: %w", dedupe.Permanent(errPlain))), true, store.StateUnknown, 1,
 		},
 		"unknown": {dedupe.Unknown(errPlain), true, store.StateUnknown, 1},
 		"unknown-with-a-rejection": {
