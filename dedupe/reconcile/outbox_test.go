@@ -154,6 +154,26 @@ func TestMessagesAreSentOnceWhileStoreWritesFail(t *testing.T) {
 	}
 }
 
+func TestPollDuringTheFirstSendDoesNotCauseASecondCopy(t *testing.T) {
+	t.Parallel()
+	inFleet(t, func(t *testing.T, f *fleet) {
+		f.put("a", "unsent", 1, withUnlistedMessage)
+		p, sent := f.sendingProcess()
+		var delayed atomic.Bool
+		p.Store = faultyWrites{p.Store, func() error {
+			if sent.Load() > 0 && !delayed.Swap(true) { // This write would mark the message as sent.
+				time.Sleep(3 * time.Minute)
+			}
+			return errDown
+		}}
+		p.serving("a").start()
+		time.Sleep(90 * time.Minute)
+		if failed := p.events.countOf(reconcile.KindNotSent); sent.Load() != 1 || failed < 2 {
+			t.Errorf("sent %d copies in %d attempts, want 1 copy in several attempts", sent.Load(), failed)
+		}
+	})
+}
+
 func TestSendingResumesAfterMisconfigurationIsFixed(t *testing.T) {
 	t.Parallel()
 	inFleet(t, func(t *testing.T, f *fleet) {
