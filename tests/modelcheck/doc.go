@@ -28,6 +28,7 @@
 //   - No worker pauses for longer than the record's retention period (the window).
 //   - All workers run one version of one consumer. Package rollingdeploy models deploys, and package runbooks
 //     models operators and restores.
+//   - The provider's search shows a request within maxLatency. Package outage models one that lags.
 //
 // Start with record.go and time.go, which define the parts of a record that matter and how time passes. Then read
 // state.go, worker.go and handler.go (one delivery), scenario.go (the search) and invariant.go (the invariants).
