@@ -74,7 +74,7 @@ func paths() []path {
 		{
 			"operation with three messages to a standard queue", nil,
 			func(h *harness) { _ = h.do(1, sends(h.standard), fromQueue) },
-			cost{requests: 3, write: 3, sqs: 1},
+			cost{requests: 3, write: 4, sqs: 1},
 		},
 		{
 			"the same if no queue message requested it, so that it is indexed for a relay", nil,
@@ -84,7 +84,7 @@ func paths() []path {
 		{
 			"operation with three messages to one FIFO message group", nil,
 			func(h *harness) { _ = h.do(1, sends(h.fifo), fromQueue) },
-			cost{requests: 3, write: 3, sqs: 3},
+			cost{requests: 3, write: 5, sqs: 3},
 		},
 		{"operation with a result of 10 KiB", nil, runs(large), cost{requests: 2, write: 12}},
 		{"duplicate of that operation, reading its result", runs(large), runs(large), cost{requests: 1, write: 11}},
@@ -182,19 +182,19 @@ func recovery() []path {
 		{
 			"the same with one record, still unknown", lostLongAgo,
 			looksUp(undecided),
-			cost{requests: 34, write: 1, read: 17},
+			cost{requests: 35, write: 1, read: 18},
 		},
 		{
 			"the same, a `Call` that is found and completed", callLostLongAgo, looksUp(found),
-			cost{requests: 35, write: 3, read: 17, index: 1},
+			cost{requests: 36, write: 3, read: 18, index: 1},
 		},
 		{
 			"the same, a step that is found, so its handler can continue", lostLongAgo, looksUp(found),
-			cost{requests: 35, write: 4, read: 17, index: 2},
+			cost{requests: 36, write: 4, read: 18, index: 2},
 		},
 		{
 			"the same, not found", lostLongAgo, looksUp(notFound),
-			cost{requests: 35, write: 4, read: 17, index: 2},
+			cost{requests: 36, write: 4, read: 18, index: 2},
 		},
 	}
 }
