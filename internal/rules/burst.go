@@ -105,7 +105,8 @@ func (b Burst) Merge(other Burst, p Pace) Burst {
 	b.Refuted = timesSince(b.Since, maxControls, b.Refuted, other.Refuted)
 
 	b.During = lastN(controlsAfter(b.Since, b.During, other.During), maxControls)
-	b.Retried = lastN(controlsAfter(later(b.Since, b.Cleared, later(b.Refuted...)), b.Retried, other.Retried), maxControls)
+	settled := later(b.Since, b.Cleared, later(b.Refuted...))
+	b.Retried = lastN(controlsAfter(settled, b.Retried, other.Retried), maxControls)
 	after := controlsAfter(b.Last, b.After, other.After)
 	b.After = after[:min(len(after), maxControls)]
 	if other.Recent.At.After(b.Recent.At) {

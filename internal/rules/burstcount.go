@@ -14,7 +14,7 @@ const (
 	minBurstSize = 5  // A burst is at least this many payments with unknown outcomes,
 	burstSpread  = 10 // and at least one in this many recent calls, unless they come in a run.
 	// A run starts at a score of runWeight*minBurstSize, where a failure adds runWeight and a success subtracts one. It
-	// catches an outage that blocks a few ordered groups, and so stops the calls before they can outweigh the successes.
+	// catches an outage that blocks a few ordered groups, whose few calls never outweigh the earlier successes.
 	runWeight = 3
 
 	minRecentCalls = 50  // A quiet process does not halve its counts until it has made this many calls.
@@ -140,7 +140,8 @@ func (c *BurstCounter) countUnknown(a Attempt, now time.Time, p Pace) (changed b
 // noteFailure starts or prolongs a burst if many calls are failing, or if nothing has succeeded since the last one did.
 func (c *BurstCounter) noteFailure(a Attempt, many bool, now time.Time, p Pace) (changed bool) {
 	b := c.Burst
-	nothingWorks := b.IsOpen() && len(b.After)+len(controlsAfter(b.Last, b.Retried)) == 0 && now.Sub(b.FailedAt) < p.Minutes(forgetAfter)
+	hasSucceeded := len(controlsAfter(b.Last, b.After, b.Retried)) > 0
+	nothingWorks := b.IsOpen() && !hasSucceeded && now.Sub(b.FailedAt) < p.Minutes(forgetAfter)
 	switch {
 	case many || nothingWorks:
 		news := Burst{Since: now, Last: now, FailedAt: now}
@@ -183,7 +184,7 @@ func (c *BurstCounter) countAnswer(a Attempt, s store.Step, now time.Time, p Pac
 // newsOf returns the lists in which b needs a success of rec as a control, if any.
 func (b Burst) newsOf(c Control, rec *store.Record, p Pace) (news Burst, needed bool) {
 	if c.IsRetry {
-		// Until the burst is over, a retry's success may be a healthy bank's. A control that is overdue can be replaced.
+		// Until the burst is over, a retry's success may be a healthy bank's. An overdue control can be replaced.
 		retried := controlsAfter(b.Last, b.Retried)
 		return Burst{Retried: []Control{c}}, b.Includes(rec, p) && b.isOver(c.At, p) &&
 			(len(retried) < maxControls || AreOverdue(retried, rec, c.At, 0))

@@ -61,7 +61,9 @@ func TestNotFoundCountsOnlyOnceTheSearchHasCaughtUp(t *testing.T) {
 		"but maxLatency comes on top": {burst{Last: minute(61), Shown: minute(55)}, 61, doubt, ""},
 
 		"a later success stays invisible": {burst{Last: end, After: controlAt(11)}, 600, doubt, "11"},
-		"the probe stays invisible":       {burst{Last: end, Shown: minute(11), Retried: controlAt(20)}, 600, doubt, "20"},
+		"the probe stays invisible": {
+			burst{Last: end, Shown: minute(11), Retried: controlAt(20)}, 600, doubt, "20",
+		},
 		"a later success comes before the probe": {
 			burst{Last: end, After: controlAt(21), Retried: controlAt(20)}, 40, doubt, "21",
 		},

@@ -37,7 +37,8 @@ func TestOutageWithHeldOutcomesPagesOnceAndNotForTheCatchUp(t *testing.T) {
 			if on != onLambda && *promtool != "" {
 				evaluate(t, rec, object{
 					"expr": fmt.Sprintf(
-						`count by (cause) (count_over_time(ALERTS{severity="page", alertstate="firing"}[%dm]))`, rec.minutes),
+						`count by (cause) (count_over_time(ALERTS{severity="page", alertstate="firing"}[%dm]))`,
+						rec.minutes),
 					"eval_time":   fmt.Sprint(rec.minutes, "m"),
 					"exp_samples": []object{{"labels": `{cause="long_burst"}`, "value": 1}},
 				})
