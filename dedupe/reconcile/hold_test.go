@@ -221,7 +221,7 @@ func TestProbesEarlierPaymentDoesNotVouchForItsRetry(t *testing.T) {
 		o.fail()
 		o.run(5 * time.Minute) // time for two probes
 		o.wantHeld(burstSize/2 - 2)
-		o.run(5*time.Minute + 30*time.Second) // The fourth probe counts, whatever its id.
+		o.run(13 * time.Minute) // The fourth probe counts, whatever its id.
 		o.wantHeld(0)
 	})
 }

@@ -48,6 +48,8 @@ type Control struct {
 	IsRetry bool `json:"is_retry,omitzero"`
 }
 
+func (c Control) isSameCall(o Control) bool { return c.Key == o.Key && c.Step == o.Step }
+
 // maxControls limits each list of controls. One would not do, because a payment that the bank later returns is never
 // found.
 const maxControls = 3
@@ -126,8 +128,7 @@ func timesSince(from time.Time, n int, lists ...[]time.Time) []time.Time {
 // controlsAfter returns the distinct controls that are later than t, oldest first.
 func controlsAfter(t time.Time, lists ...[]Control) (controls []Control) {
 	for _, c := range slices.Concat(lists...) {
-		isSame := func(o Control) bool { return o.Key == c.Key }
-		if c.At.After(t) && !slices.ContainsFunc(controls, isSame) {
+		if c.At.After(t) && !slices.ContainsFunc(controls, c.isSameCall) {
 			controls = append(controls, c)
 		}
 	}
@@ -138,21 +139,20 @@ func controlsAfter(t time.Time, lists ...[]Control) (controls []Control) {
 // WithShown returns b after a search has found c, one of the controls that [Burst.Judge] asked for.
 func (b Burst) WithShown(c Control, p Pace) Burst {
 	news := Burst{Shown: c.At}
-	isSame := func(o Control) bool { return o.Key == c.Key }
-	if slices.ContainsFunc(b.During, isSame) {
+	if slices.ContainsFunc(b.During, c.isSameCall) {
 		news.ShownDuring = c.At
 	}
-	if slices.ContainsFunc(b.Retried, isSame) {
+	if slices.ContainsFunc(b.Retried, c.isSameCall) {
 		news.Cleared = c.At
 	}
 	return b.Merge(news, p)
 }
 
 // WithOtherPayment returns b after the search for the probe c has found a different payment. The probe had paid before
-// its retry, so the search may have come no further than that first payment. Another probe is needed, unless a later
-// success has been found too, or it happens so often that the lookup function must be returning another kind of id.
+// its retry, so the search may have come no further than that first payment. Another probe is needed, unless this
+// happens so often that the lookup function must be returning another kind of id.
 func (b Burst) WithOtherPayment(c Control, p Pace) Burst {
-	if b.Shown.After(b.Last) || len(b.Refuted) == maxControls {
+	if len(b.Refuted) == maxControls {
 		return b.WithShown(c, p)
 	}
 	return b.Merge(Burst{Refuted: []time.Time{c.At}}, p)

@@ -77,7 +77,7 @@ func (all BurstCounters) Count(a Attempt, now time.Time, p Pace) (changed bool) 
 		case answered && !slices.ContainsFunc(a.Claimed.Steps, replayed):
 			changed = all.Of(s.Name).countAnswer(a, s, now, p) || changed
 		case !answered && s.State != store.StepNotStarted && awaitsSearch(a.Ended):
-			return all.Of(s.Name).countUnknown(a, now, p) || changed
+			return all.Of(s.Name).countUnknown(a, s, now, p) || changed
 		}
 	}
 	if !a.Unavailable {
@@ -86,7 +86,13 @@ func (all BurstCounters) Count(a Attempt, now time.Time, p Pace) (changed bool) 
 	// A refused call can prolong a burst but not start one, because a rate limit looks the same. The record may not
 	// name its step.
 	for _, c := range all {
-		changed = c.Burst.IsOpen() && c.noteFailure(a, c.isBurst(now, p), now, p) || changed
+		switch b := c.Burst; {
+		case !b.IsOpen():
+		case a.IsRetry() && b.Includes(a.Ended, p):
+			c.Burst, changed = b.WithFailedProbe(now, p), true
+		default:
+			changed = c.noteFailure(a, c.isBurst(now, p), now, p) || changed
+		}
 	}
 	return changed
 }
@@ -118,9 +124,10 @@ func (c *BurstCounter) isBurst(now time.Time, p Pace) bool {
 
 // countUnknown counts each payment once, because one payment that keeps failing is no burst. It counts a payment again
 // after its hold has ended, so that the hold resumes if the evidence was misleading.
-func (c *BurstCounter) countUnknown(a Attempt, now time.Time, p Pace) (changed bool) {
+func (c *BurstCounter) countUnknown(a Attempt, s store.Step, now time.Time, p Pace) (changed bool) {
 	released := c.Burst.Includes(a.Ended, p) && (!c.Burst.IsOpen() || a.wasVoided())
-	if a.IsRetry() && !released {
+	isSameStep := func(o store.Step) bool { return o.Name == s.Name }
+	if a.IsRetry() && !released && slices.ContainsFunc(a.Claimed.Steps, isSameStep) {
 		return c.noteFailure(a, false, now, p)
 	}
 	c.countCall(now, p)

@@ -23,6 +23,7 @@ type countedProcess struct {
 //
 //	.  a success                          x  an unknown outcome    f  the same in the step "fee"
 //	R  a payment from noon now succeeds   r  it is unknown again   u  Unavailable
+//	n  it is unknown in a new step        U  it finds the provider unavailable
 //	-  no attempt, but three minutes pass
 func (p *countedProcess) play(script string) rules.Burst {
 	if p.counters == nil {
@@ -38,7 +39,7 @@ func (p *countedProcess) play(script string) rules.Burst {
 			Key: store.Key{ID: fmt.Sprint(p.attempts)}, CreatedAt: p.now, Lease: store.Lease{ClaimedAt: p.now},
 			Recovery: store.Recovery{Mode: store.RerunUnlessStarted, MaxLatency: time.Minute},
 		}
-		if c == 'r' || c == 'R' {
+		if strings.ContainsRune("rRnU", c) {
 			claimed.CreatedAt, claimed.UnknownEffect = noon, store.UnknownEffectOpen
 			claimed.Steps = []store.Step{{Name: "pay/1", State: store.StepUnknown}}
 		}
@@ -48,10 +49,13 @@ func (p *countedProcess) play(script string) rules.Burst {
 			ended.State, ended.Steps = store.StateCompleted, []store.Step{{Name: "pay/1", State: store.StepCompleted}}
 		case 'x', 'r':
 			ended.State, ended.Steps = store.StateUnknown, []store.Step{{Name: "pay/1", State: store.StepUnknown}}
+		case 'n':
+			ended.State, ended.Steps = store.StateUnknown, []store.Step{{Name: "pay/2", State: store.StepUnknown}}
 		case 'f':
 			ended.State, ended.Steps = store.StateUnknown, []store.Step{{Name: "fee", State: store.StepUnknown}}
 		}
-		p.counters.Count(rules.Attempt{Claimed: &claimed, Ended: &ended, Unavailable: c == 'u'}, p.now, pace)
+		attempt := rules.Attempt{Claimed: &claimed, Ended: &ended, Unavailable: c == 'u' || c == 'U'}
+		p.counters.Count(attempt, p.now, pace)
 	}
 	return p.counters.Of("pay").Burst
 }
@@ -63,6 +67,7 @@ func TestBurstNeedsFivePaymentsAndATenthOfTheCallsOrARun(t *testing.T) {
 		"xxxx":                                 false,
 		"xxxxx":                                true,
 		"xrrrrrrrrr":                           false,
+		"nnnnn":                                true,
 		"uuuuuuuuuu":                           false,
 		"xxxx-----------x":                     false,
 		strings.Repeat("x.......", 6):          true,
@@ -107,6 +112,7 @@ func TestFailureProlongsTheBurstOnlyIfManyCallsFailOrNoneSucceeds(t *testing.T) 
 	t.Parallel()
 	for script, prolongs := range map[string]bool{
 		"xxxxx-r": true, "xxxxx-u": true, "xxxxx.-x": true,
+		"xxxxx-U":                                false, // Otherwise a probe that meets a rate limit could never count.
 		"xxxxx.-r":                               false, // These payments may never succeed.
 		"xxxxx" + strings.Repeat(".", 100) + "x": false,
 	} {

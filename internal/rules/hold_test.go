@@ -52,7 +52,8 @@ func TestNotFoundCountsOnlyOnceTheSearchHasCaughtUp(t *testing.T) {
 		"nothing succeeds":            {burst{Last: end}, 40, probe, ""},
 		"just probed":                 {burst{Last: end, Probes: []time.Time{minute(39)}}, 40, doubt, ""},
 		"a probe has just failed":     {burst{Last: end, FailedAt: minute(39)}, 40, doubt, ""},
-		"nobody retries":              {burst{Last: end, Shown: minute(11), Probes: probes}, 40, believe, ""},
+		"nobody retries":              {burst{Last: end, Shown: minute(11), Probes: probes}, 37, doubt, ""},
+		"nobody retries for an hour":  {burst{Last: end, Shown: minute(11), Probes: probes}, 70, believe, ""},
 		"nobody retries or calls":     {burst{Last: end, Probes: probes}, 40, probe, ""},
 		"failing again":               {burst{Last: minute(40), Retried: controlAt(39)}, 40, doubt, "39"},
 		"cleared before that":         {burst{Last: minute(40), Cleared: minute(30)}, 40, believe, ""},
@@ -94,14 +95,25 @@ func TestEachStepIsJudgedByItsOwnBurstBeforeAnothers(t *testing.T) {
 		bursts rules.Bursts
 		want   string
 	}{
-		"both fail":                 {rules.Bursts{"fee": open, "pay": open}, "pay"},
-		"the other has caught up":   {rules.Bursts{"fee": cleared, "pay": open}, "pay"},
-		"its own has caught up":     {rules.Bursts{"fee": open, "pay": cleared}, "pay"},
-		"too few calls reached pay": {rules.Bursts{"fee": open}, "fee"},
+		"both fail":                        {rules.Bursts{"fee": open, "pay": open}, "pay"},
+		"the other has caught up":          {rules.Bursts{"fee": cleared, "pay": open}, "pay"},
+		"its own has caught up":            {rules.Bursts{"fee": open, "pay": cleared}, "pay"},
+		"the other's search may still lag": {rules.Bursts{"fee": {Last: minute(-5)}}, "fee"},
+		"too few calls reached pay":        {rules.Bursts{"fee": open}, "fee"},
 	} {
 		if got := c.bursts.StepToJudge(rec, pace); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
+	}
+}
+
+func TestOnlyTheProbesOwnRetryClearsABurst(t *testing.T) {
+	t.Parallel()
+	probe := rules.Control{Key: key, Step: "pay/a", At: minute(20), IsRetry: true}
+	b := rules.Burst{Last: minute(10), Retried: []rules.Control{probe}}
+	b = b.WithShown(rules.Control{Key: key, Step: "pay/b", At: minute(20)}, pace)
+	if !b.IsOpen() || !b.WithOtherPayment(probe, pace).IsOpen() || b.WithShown(probe, pace).IsOpen() {
+		t.Errorf("got %+v, want neither the loop's next item nor the probe's first payment to clear it", b)
 	}
 }
 
