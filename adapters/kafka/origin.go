@@ -7,6 +7,10 @@ func (r *recordDelivery) DeadLetterOrigin() string {
 	if r.forwarded == nil || r.forwarded.Reason == "" || r.part.isRetryTopic {
 		return ""
 	}
+	// Only a retry has a due time. The worker may be draining a former or mirrored retry topic through MoreTopics.
+	if !r.forwarded.dueAt.IsZero() && r.forwarded.group == r.part.source.cfg.Group {
+		return ""
+	}
 	if topic := topicOfLocation(r.forwarded.source); topic != r.part.topic {
 		return topic
 	}

@@ -241,6 +241,9 @@ func TestKafkaCrashRecoveryPaysOnceAndPreservesOrder(t *testing.T) {
 // claimAndAbandon claims an operation and never releases it, as if the worker had crashed.
 func (h *harness) claimAndAbandon(id string) *dedupe.Operation {
 	h.T.Helper()
+	if err := h.Source.Describe().Check(h.T.Context()); err != nil { // A worker learns its cluster's id at startup.
+		h.T.Fatal(err)
+	}
 	client := h.NewConsumer().Dedupe()
 	req, err := dedupetest.EngineOf(client).NewClaimRequest(keyOf(id), []byte(`{"amount":1}`))
 	if err != nil {
@@ -265,6 +268,24 @@ func (k *topic) produce(kafkaKey string, ids ...string) {
 			k.t.Fatal(err)
 		}
 	}
+}
+
+func TestReconcileWithoutRunFindsTheRecordsOfItsCluster(t *testing.T) {
+	onTopic(t, func(t *testing.T, h *harness, k *topic) {
+		b, records := newBank(), memstore.New()
+		h.Config.Recovery, h.Handle = b.lookup(maxLatency), b.pay
+		h.Config.Reconciler.ScanInterval = 5 * time.Minute
+		h.Open = func() (queue.Source, store.Store) { return h.Source, records }
+		h.Source = k.sourceFor([]string{"work"})
+		_, _ = b.payThen(t.Context(), h.claimAndAbandon("paid"), func() error { return errPlain })
+		basetest.Must(t, h.Source.Close(t.Context()))
+		elapse(15 * time.Minute)
+
+		h.Source = k.sourceFor([]string{"work"})
+		basetest.Must(t, h.NewConsumer().Reconcile(t.Context()))
+		basetest.Must(t, h.Source.Close(t.Context()))
+		basetest.WantEqual(t, "lookups", b.lookupCount("paid"), 1)
+	})
 }
 
 // A worker dies after paying and its message is gone, so only a worker in the same reconcile group may look up the
