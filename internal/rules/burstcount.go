@@ -33,6 +33,7 @@ type BurstCounter struct {
 	run                 int
 	halvedAt, countedAt time.Time
 
+	counted    [2 * minBurstSize]store.Key // the latest payments with unknown outcomes, newest first
 	lastFailed bool
 	candidate  Control // the last call, if it succeeded right after a failure
 }
@@ -127,9 +128,14 @@ func (c *BurstCounter) isBurst(now time.Time, p Pace) bool {
 func (c *BurstCounter) countUnknown(a Attempt, s store.Step, now time.Time, p Pace) (changed bool) {
 	released := c.Burst.Includes(a.Ended, p) && (!c.Burst.IsOpen() || a.wasVoided())
 	isSameStep := func(o store.Step) bool { return o.Name == s.Name }
-	if a.IsRetry() && !released && slices.ContainsFunc(a.Claimed.Steps, isSameStep) {
+	isRepeat := a.IsRetry() && slices.ContainsFunc(a.Claimed.Steps, isSameStep)
+	// A quiet queue spreads its first attempts so thinly over the processes that each must count the others' too.
+	isNewHere := !c.Burst.IsOpen() && !slices.Contains(c.counted[:], a.Ended.Key)
+	if isRepeat && !released && !isNewHere {
 		return c.noteFailure(a, false, now, p)
 	}
+	copy(c.counted[1:], c.counted[:])
+	c.counted[0] = a.Ended.Key
 	c.countCall(now, p)
 	c.unknown++
 	c.run = min(c.run+runWeight, runWeight*minBurstSize)

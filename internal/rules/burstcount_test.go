@@ -24,6 +24,7 @@ type countedProcess struct {
 //	.  a success                          x  an unknown outcome    f  the same in the step "fee"
 //	R  a payment from noon now succeeds   r  it is unknown again   u  Unavailable
 //	n  it is unknown in a new step        U  it finds the provider unavailable
+//	s  the first payment is unknown again
 //	-  no attempt, but three minutes pass
 func (p *countedProcess) play(script string) rules.Burst {
 	if p.counters == nil {
@@ -38,6 +39,9 @@ func (p *countedProcess) play(script string) rules.Burst {
 		claimed := store.Record{
 			Key: store.Key{ID: fmt.Sprint(p.attempts)}, CreatedAt: p.now, Lease: store.Lease{ClaimedAt: p.now},
 			Recovery: store.Recovery{Mode: store.RerunUnlessStarted, MaxLatency: time.Minute},
+		}
+		if c == 's' {
+			claimed.Key.ID, c = "1", 'r'
 		}
 		if strings.ContainsRune("rRnU", c) {
 			claimed.CreatedAt, claimed.UnknownEffect = noon, store.UnknownEffectOpen
@@ -66,7 +70,8 @@ func TestBurstNeedsFivePaymentsAndATenthOfTheCallsOrARun(t *testing.T) {
 	for script, want := range map[string]bool{
 		"xxxx":                                 false,
 		"xxxxx":                                true,
-		"xrrrrrrrrr":                           false,
+		"rrrrr":                                true, // Their first attempts were in other processes.
+		"xsssssssss":                           false,
 		"nnnnn":                                true,
 		"uuuuuuuuuu":                           false,
 		"xxxx-----------x":                     false,
