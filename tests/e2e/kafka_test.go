@@ -241,8 +241,8 @@ func TestKafkaCrashRecoveryPaysOnceAndPreservesOrder(t *testing.T) {
 // claimAndAbandon claims an operation and never releases it, as if the worker had crashed.
 func (h *harness) claimAndAbandon(id string) *dedupe.Operation {
 	h.T.Helper()
-	if err := h.Source.Describe().Check(h.T.Context()); err != nil { // A worker learns its cluster's id at startup.
-		h.T.Fatal(err)
+	if source, ok := h.Source.(*kafka.Source); ok { // A Kafka worker learns its cluster's id at startup.
+		basetest.Must(h.T, source.Describe().Check(h.T.Context()))
 	}
 	client := h.NewConsumer().Dedupe()
 	req, err := dedupetest.EngineOf(client).NewClaimRequest(keyOf(id), []byte(`{"amount":1}`))
