@@ -22,7 +22,7 @@ type Burst struct {
 	Last     time.Time `json:"last,omitzero"`      // the last failure that prolonged the burst
 	FailedAt time.Time `json:"failed_at,omitzero"` // like Last, but includes the failures of probes
 
-	// During holds the last successes before Last. They reveal a search whose backlog is overtaken by new payments.
+	// During holds the last successes before Last. They reveal a search that indexes new payments before older ones.
 	During []Control `json:"during,omitzero"`
 	After  []Control `json:"after,omitzero"` // the first successes after Last, other than retries
 	// Retried holds successful retries of the burst's own payments. Unlike the other controls, they cannot come from a
@@ -50,8 +50,8 @@ type Control struct {
 
 func (c Control) isSameCall(o Control) bool { return c.Key == o.Key && c.Step == o.Step }
 
-// maxControls limits each list of controls. One would not do, because a payment that the bank later returns is never
-// found.
+// maxControls limits each list of controls. A list needs more than one, because a lookup never finds a payment that the
+// bank has since reversed.
 const maxControls = 3
 
 // A Pace is the unit of all waits after a burst. It is a minute, except in tests and demos.

@@ -11,11 +11,13 @@ import (
 // This file notices bursts of unknown outcomes among one process's attempts, and picks the controls.
 
 const (
-	minBurstSize = 5  // A burst is at least this many payments with unknown outcomes,
-	burstSpread  = 10 // and at least one in this many recent calls, unless they come in a run.
-	// A run starts at a score of runWeight*minBurstSize, where a failure adds runWeight and a success subtracts one. It
-	// catches an outage that blocks a few ordered groups, whose few calls never outweigh the earlier successes.
-	runWeight = 3
+	minBurstSize = 5  // the fewest payments with unknown outcomes that make a burst
+	burstSpread  = 10 // at least one in this many recent calls must have an unknown outcome
+	// Failures in close succession are a burst whatever their share. Each adds runWeight to a score, and each success
+	// subtracts one. This catches an outage that blocks a few ordered groups, whose few calls never outweigh the
+	// earlier successes.
+	runWeight    = 3
+	runThreshold = runWeight * minBurstSize
 
 	minRecentCalls = 50  // A quiet process does not halve its counts until it has made this many calls.
 	forgetAfter    = 30  // minutes without a failure after which earlier failures no longer count
@@ -30,7 +32,7 @@ type BurstCounter struct {
 	Burst Burst // what this process has seen, merged with what it has learned from others
 
 	calls, unknown      int // both are halved every minute
-	run                 int
+	run                 int // the score; see runWeight
 	halvedAt, countedAt time.Time
 
 	counted    [2 * minBurstSize]store.Key // the latest payments with unknown outcomes, newest first
@@ -119,7 +121,7 @@ func (c *BurstCounter) countCall(now time.Time, p Pace) {
 }
 
 func (c *BurstCounter) isBurst(now time.Time, p Pace) bool {
-	many := c.run >= runWeight*minBurstSize || c.unknown >= minBurstSize && c.unknown*burstSpread >= c.calls
+	many := c.run >= runThreshold || c.unknown >= minBurstSize && c.unknown*burstSpread >= c.calls
 	return many && now.Sub(c.countedAt) <= p.Minutes(forgetAfter)
 }
 
@@ -138,7 +140,7 @@ func (c *BurstCounter) countUnknown(a Attempt, s store.Step, now time.Time, p Pa
 	c.counted[0] = a.Ended.Key
 	c.countCall(now, p)
 	c.unknown++
-	c.run = min(c.run+runWeight, runWeight*minBurstSize)
+	c.run = min(c.run+runWeight, runThreshold)
 	c.countedAt = now
 	changed = c.noteFailure(a, c.isBurst(now, p), now, p)
 	// A success between two failures almost certainly fell within the outage. Any other may have come just after it,
