@@ -2,17 +2,109 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"os"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
-func (a *app) readFileOrStdin(name string, read func(io.Reader) error) error {
+// This file opens the files that commands read. It is the only place that decodes their text and limits their size.
+
+// These limits stop a wrong file, such as a disk image, before it exhausts memory.
+const (
+	maxLineBytes   = 16 << 20
+	maxListBytes   = 2 << 30  // a key list or a statement
+	maxExportBytes = 64 << 30 // An export is larger, because it has whole records, but import keeps only their keys.
+)
+
+// readText passes the text of a file to read. The name - means standard input.
+func (a *app) readText(name string, limit int64, read func(io.Reader) error) error {
+	return a.readBytes(name, limit, func(r io.Reader) error { return read(decodeText(r)) })
+}
+
+// readBytes is like readText for a file that need not be text.
+func (a *app) readBytes(name string, limit int64, read func(io.Reader) error) error {
 	if name == "-" {
-		return read(a.stdin)
+		return read(&sizeLimiter{r: a.stdin, limit: limit})
 	}
 	file, err := os.Open(name) //nolint:gosec // The path comes from the operator.
 	if err != nil {
 		return err
 	}
-	return errors.Join(read(file), file.Close())
+	info, err := file.Stat()
+	if err == nil && info.Size() > limit {
+		err = tooLargeError(limit)
+	}
+	if err == nil {
+		err = read(&sizeLimiter{r: file, limit: limit}) // A pipe has no size.
+	}
+	return errors.Join(err, file.Close())
+}
+
+// decodeText removes a byte order mark, and converts UTF-16 to UTF-8 if the mark says so. Other bytes pass through
+// unchanged, so that a caller can refuse invalid UTF-8 in a key but ignore it in a customer's name.
+func decodeText(r io.Reader) io.Reader {
+	return &lineLimiter{r: transform.NewReader(r, unicode.BOMOverride(transform.Nop))}
+}
+
+// A sizeLimiter fails after limit bytes. An [io.LimitedReader] would make the file look complete instead.
+type sizeLimiter struct {
+	r           io.Reader
+	limit, size int64
+}
+
+// Read implements [io.Reader].
+func (l *sizeLimiter) Read(p []byte) (int, error) {
+	n, err := l.r.Read(p)
+	l.size += int64(n)
+	if l.size > l.limit {
+		return 0, tooLargeError(l.limit)
+	}
+	return n, err
+}
+
+func tooLargeError(limit int64) error {
+	return fmt.Errorf("the file is larger than the limit of %s; check that it is the right file", formatLimit(limit))
+}
+
+// A lineLimiter fails once a line exceeds maxLineBytes. A line ends at a line feed or a carriage return.
+type lineLimiter struct {
+	r         io.Reader
+	lineFeeds int
+	length    int // of the current line
+}
+
+// Read implements [io.Reader].
+func (l *lineLimiter) Read(p []byte) (int, error) {
+	n, err := l.r.Read(p)
+	for _, b := range p[:n] {
+		switch {
+		case l.length > maxLineBytes: // The error is permanent.
+		case b == '\n':
+			l.lineFeeds++
+			l.length = 0
+		case b == '\r':
+			l.length = 0
+		default:
+			l.length++
+		}
+	}
+	if l.length > maxLineBytes {
+		return 0, fmt.Errorf("line %d is longer than the limit of %s; check that it is the right file",
+			l.lineFeeds+1, formatLimit(maxLineBytes))
+	}
+	return n, err
+}
+
+// formatLimit formats a whole number of KiB, MiB or GiB.
+func formatLimit(bytes int64) string {
+	switch {
+	case bytes >= 1<<30:
+		return fmt.Sprintf("%d GiB", bytes>>30)
+	case bytes >= 1<<20:
+		return fmt.Sprintf("%d MiB", bytes>>20)
+	}
+	return fmt.Sprintf("%d KiB", bytes>>10)
 }

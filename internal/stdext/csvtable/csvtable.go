@@ -31,7 +31,7 @@ var ErrNoHeader = errors.New("no header")
 //
 // The header is the first line that contains all the column names, in any order and ignoring case. The separator
 // (comma, semicolon, tab or pipe) is detected from that line. Lines above the header are treated as a title, and a
-// later header marks the start of an appended export. UTF-16 input is supported if it begins with a byte order mark.
+// later header marks the start of an appended export. The caller must convert UTF-16 input to UTF-8.
 //
 // If a row is malformed or the callback fails, Read continues and then returns an error that lists the affected line
 // numbers.
@@ -55,7 +55,7 @@ func ReadUntrimmed(r io.Reader, columns []string, row func(number int, cells []s
 		}
 		return row(number, cells)
 	}
-	return p.readFile(normalizeEncodingAndNewlines(r))
+	return p.readFile(normalizeLines(r))
 }
 
 // ReadWithTitlesAndFooters is like [Read] but also passes title and footer lines to the callback, which must
@@ -78,7 +78,7 @@ func ReadWithTitlesAndFooters(r io.Reader, columns []string, row func(number int
 		}
 		return row(number, p.header, trimCells(record))
 	}
-	text := normalizeEncodingAndNewlines(r)
+	text := normalizeLines(r)
 	if err := p.readFile(text); err != nil {
 		return err
 	}

@@ -1,14 +1,12 @@
 package csvtable_test
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"strings"
 	"testing"
 	"testing/iotest"
-	"unicode/utf16"
 
 	"github.com/claimonce/claimonce/internal/stdext/csvtable"
 )
@@ -20,14 +18,6 @@ func read(r io.Reader) (string, error) {
 		return nil
 	})
 	return strings.Join(rows, " "), err
-}
-
-func inUTF16(order binary.AppendByteOrder, text string) string {
-	var encoded []byte
-	for _, unit := range utf16.Encode([]rune(csvtable.ByteOrderMark + text)) {
-		encoded = order.AppendUint16(encoded, unit)
-	}
-	return string(encoded)
 }
 
 func TestReadAcceptsBankAndSpreadsheetFormats(t *testing.T) {
@@ -48,8 +38,6 @@ func TestReadAcceptsBankAndSpreadsheetFormats(t *testing.T) {
 		"Python on Windows":          {"\"ref\",\"id\"\r\r\n\"a\",\"1\"\r\r\n", "2:a/1"},
 		"Excel for Macintosh":        {"ref,id,amount\ra,1,2\rb,2,3", "2:a/1 3:b/2"},
 		"CR endings with a final LF": {"ref,id,amount\ra,1,2\rb,2,3\n", "2:a/1 3:b/2"},
-		"Excel's Unicode text":       {inUTF16(binary.LittleEndian, "ref\tid\r\n€𝄞\t1\r\n"), "2:€𝄞/1"},
-		"big-endian UTF-16":          {inUTF16(binary.BigEndian, "ref;id\na;1"), "2:a/1"},
 	} {
 		if got, err := read(strings.NewReader(c.text)); err != nil || got != c.want {
 			t.Errorf("%s: got %q and %v, want %q", name, got, err, c.want)
@@ -63,7 +51,7 @@ func TestReadRejectsMalformedInput(t *testing.T) {
 		"":                              "no header",
 		"reference,id\na,1\n":           `the first line is "reference,id"`,
 		"r\x00e\x00f\x00":               "UTF-16",
-		"\xff\xfer\x00e\x00f":           "in the middle of a character",
+		"\xff\xfer\x00e\x00f":           "UTF-16",
 		"ref,id,ID\na,1,2\n":            `line 1: two columns have the name "id"`,
 		"title\nref,id\na,1,50\nb\nc,3": "3: the row has 3 cells, but the header has 2\n  line 4: the row has 1",
 		"title\nref,id\n\"a,1\nb,2\n":   "line 3: extraneous or missing \"",
