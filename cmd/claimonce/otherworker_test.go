@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
 // These tests follow the guides' advice for messages, records and topics that belong to another worker.
@@ -103,9 +105,55 @@ func TestDoctorReportsANewGroupWhoseTopicAnotherGroupHasRead(t *testing.T) {
 		client, brokers := openTopics(h, "refunds", "refunds.dead")
 		record := &kgo.Record{Topic: "refunds", Value: []byte("1"), Timestamp: time.Now().Add(-time.Hour)}
 		basetest.Must(t, client.ProduceSync(t.Context(), record).FirstErr())
-		var offsets kadm.Offsets
-		offsets.AddOffset("refunds", 0, 1, -1)
-		basetest.Must(t, kadm.NewClient(client).CommitAllOffsets(t.Context(), "legacy", offsets))
-		h.wantText("doctor --group shop "+onKafka+brokers, "the group legacy has already read", "--to-earliest")
+		commitFirstRefund(t, client, "legacy")
+		wantTexts(t, h.exec("doctor --group shop "+onKafka+brokers, exitFailed),
+			"the group legacy has already read", "--to-earliest")
 	})
+}
+
+func TestDoctorReportsThatARedriveToASharedTopicIsRefused(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		client, brokers := openTopics(h, "refunds", "refunds.dead")
+		doctor := "doctor " + onKafka + brokers
+		commitFirstRefund(t, client, "shop")
+		for _, flags := range []string{"", " --group shop"} {
+			if out := h.exec(doctor+flags, 0); strings.Contains(out, "redrive") {
+				t.Errorf("doctor%s: got %s, want nothing about redrives while the topic has one group", flags, out)
+			}
+		}
+		h.wantText(doctor+" --group billing", "several consumer groups (billing, shop)")
+		commitFirstRefund(t, client, "billing")
+		h.wantText(doctor, "several consumer groups (billing, shop)", "#redrive-to-a-private-topic")
+	})
+}
+
+func commitFirstRefund(t *testing.T, client *kgo.Client, group string) {
+	t.Helper()
+	var offsets kadm.Offsets
+	offsets.AddOffset("refunds", 0, 1, -1)
+	basetest.Must(t, kadm.NewClient(client).CommitAllOffsets(t.Context(), group, offsets))
+}
+
+func TestDoctorReportsAWorkerThatWouldReadADeadLetterQueue(t *testing.T) {
+	withBank(t, func(t *testing.T, b *bank) {
+		b.order("order-1", 1200, dedupe.NotCommitted(errors.New("the bank is down")))
+		wantTexts(t, b.exec("doctor --sample -o ticket --queue refunds-dlq", exitFailed),
+			`dead letters of "refunds"`, "#dead_letter_of_other_queue")
+	})
+}
+
+func TestDoctorTellsAnotherTopicsDeadLetterFromARetry(t *testing.T) {
+	for header, want := range map[string]int{"Trace": exitFailed, deadletter.AttributeDueAt: 0} {
+		withCLI(t, func(t *testing.T, h *harness) {
+			client, brokers := openTopics(h, "refunds", "refunds.dead")
+			record := &kgo.Record{Topic: "refunds", Value: []byte("1"), Headers: []kgo.RecordHeader{
+				{Key: deadletter.AttributeReason, Value: []byte(deadletter.Exhausted)},
+				{Key: deadletter.AttributeSource, Value: []byte("orders/0/7")},
+				{Key: header, Value: []byte("2000-01-01T00:00:00.000Z")},
+			}}
+			basetest.Must(t, client.ProduceSync(t.Context(), record).FirstErr())
+			out := h.exec("doctor --sample "+onKafka+brokers, want)
+			basetest.WantEqual(t, "reported", strings.Contains(out, `dead letters of "orders"`), want != 0)
+		})
+	}
 }

@@ -72,6 +72,17 @@ func TestAdviceForUnsentMessagesSuggestsFixingDestination(t *testing.T) {
 	}
 }
 
+func TestAdviceForUnsentMessagesNamesTheOnlyGroupThatSendsThem(t *testing.T) {
+	t.Parallel()
+	d, rec := newClient(nil)
+	rec.Outbox.Count = 1
+	rec.Recovery.ReconcileGroup = "sqs:mail"
+	const want = "a reconciler of the group sqs:mail sends them"
+	if text := d.Advise(rec).Text; !strings.Contains(strings.Join(text, " "), want) {
+		t.Errorf("got %q, want %q", text, want)
+	}
+}
+
 // This test applies every sequence of three events to a record, and checks the advice both immediately and five hours
 // later.
 func TestSuggestedActionsAreAlwaysAllowedAndUnique(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/internal/broker/kafkatopic"
+	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -88,6 +89,7 @@ func (c *checker) checkKafka(ctx context.Context) {
 	if !hasFailed { // If the startup check failed, it most likely reported the same cause.
 		c.addErrors(err)
 	}
+	c.checkSharedTopics(ctx, client)
 	if c.AsWorker {
 		c.markChecked("the worker's ACLs if the broker reports them")
 	} else {
@@ -116,7 +118,7 @@ func (c *checker) checkTopicSettings(ctx context.Context, client *kgo.Client) er
 	return nil
 }
 
-// checkGroupOffsets warns if the consumer group has no committed offsets. A new or misspelled group reads from the
+// checkGroupOffsets reports if the consumer group has no committed offsets. A new or misspelled group reads from the
 // start of the topic, so it would repeat the work of the consumer that it replaces.
 func (c *checker) checkGroupOffsets(ctx context.Context, client *kgo.Client) error {
 	group := c.Worker.Kafka.Group
@@ -138,8 +140,8 @@ func (c *checker) checkGroupOffsets(ctx context.Context, client *kgo.Client) err
 	if err != nil && !kafkatopic.IsDenied(err) {
 		return fmt.Errorf("cannot %w", err)
 	}
-	for _, r := range replays { // This is only a warning, because doctor cannot tell which handlers the worker has.
-		c.addWarningFindingIf(true, r.Problem()+", and only a worker of repeatable jobs will start", r.Fix())
+	for _, r := range replays {
+		c.addErrorFindingIf(true, r.Problem()+", and only a worker of repeatable jobs will start", r.Fix())
 		topics = slices.DeleteFunc(topics, func(topic string) bool { return topic == r.Topic })
 	}
 	for _, topic := range topics {
@@ -149,4 +151,23 @@ func (c *checker) checkGroupOffsets(ctx context.Context, client *kgo.Client) err
 	}
 	c.markChecked("the group " + group)
 	return nil
+}
+
+// checkSharedTopics warns about each topic to which a redrive would be refused, so that the user can add a private
+// topic before an incident. Like a redrive, it considers only the groups that it can see.
+func (c *checker) checkSharedTopics(ctx context.Context, client *kgo.Client) {
+	readers, _ := kafkatopic.ListReaders(ctx, client, c.Worker.Kafka.Topics...)
+	for _, topic := range c.Worker.Kafka.Topics {
+		var groups []string
+		if group := c.Worker.Kafka.Group; group != "" { // It has no offsets until the worker is deployed.
+			groups = append(groups, group)
+		}
+		for _, reader := range readers[topic] {
+			groups = append(groups, reader.Group)
+		}
+		slices.Sort(groups)
+		letter := triage.DeadLetter{Destination: topic, SharedBy: slices.Compact(groups)}
+		c.addWarningFindingIf(len(letter.SharedBy) > 1, "a redrive will be refused, because "+letter.DescribeSharing(),
+			"unless all of them skip duplicates, add a private topic; see "+triage.PrivateTopicDocLink)
+	}
 }
