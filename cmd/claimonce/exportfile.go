@@ -116,7 +116,7 @@ func resumePartialFile(path string, cp *exportCheckpoint) (*partialExportFile, e
 			cause, path+partialSuffix)
 	}
 	options, table := cp.Options, cp.Table
-	saved, err := os.ReadFile(path + checkpointSuffix) //nolint:gosec // The path comes from the operator.
+	saved, err := readSmallFile(path + checkpointSuffix)
 	if err != nil {
 		return nil, resumeError(err)
 	}
@@ -194,7 +194,7 @@ func (p *partialExportFile) checkSoleWriter(size int64) error {
 	if err != nil {
 		return err
 	}
-	saved, err := os.ReadFile(p.finalPath + checkpointSuffix)
+	saved, err := readSmallFile(p.finalPath + checkpointSuffix)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

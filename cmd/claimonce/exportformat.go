@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"io"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -312,4 +313,22 @@ func escapeFormula(text string) string {
 		return text
 	}
 	return formulaStartPattern.ReplaceAllString(sanitizeForTerminal(text), "$1'$2")
+}
+
+// trimFormulaEscape removes the apostrophe that [escapeFormula] puts before a key or tenant. That is unambiguous,
+// because no stored key or tenant begins with a quote.
+func trimFormulaEscape(cell string) string {
+	if text, ok := strings.CutPrefix(cell, "'"); ok && strings.HasPrefix(escapeFormula(text), "'") {
+		return text
+	}
+	return cell
+}
+
+// mayHaveInnerFormulaEscape reports whether [escapeFormula] could have put an apostrophe after a semicolon in cell.
+// That cannot be undone, because the apostrophe may also be part of a key.
+func mayHaveInnerFormulaEscape(cell string) bool {
+	parts := strings.Split(cell, ";'")
+	return slices.ContainsFunc(parts[1:], func(rest string) bool {
+		return strings.HasPrefix(escapeFormula(";"+rest), ";'")
+	})
 }

@@ -8,15 +8,33 @@ import (
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
+
+	"github.com/claimonce/claimonce/internal/stdext/csvtable"
 )
 
 // This file opens the files that commands read. It is the only place that decodes their text and limits their size.
 
 // These limits stop a wrong file, such as a disk image, before it exhausts memory.
 const (
-	maxLineBytes   = 16 << 20
-	maxListBytes   = 2 << 30  // a key list or a statement
-	maxExportBytes = 64 << 30 // An export is larger, because it has whole records, but import keeps only their keys.
+	maxLineBytes      = 16 << 20
+	maxListBytes      = 2 << 30 // a statement
+	maxKeyListBytes   = 512 << 20
+	maxExportBytes    = 64 << 30  // import keeps only the keys of an export's records in memory.
+	maxResultBytes    = 256 << 10 // the default of dedupe.Config.MaxResultBytes
+	maxSmallFileBytes = 16 << 20
+)
+
+const fileLimitsHelp = `Text files must be in UTF-8, or in UTF-16 with a byte order mark. Commands refuse input beyond these limits:
+  a key list                             512 MiB
+  a statement                            2 GiB
+  an export to import                    64 GiB
+  a result                               256 KiB
+  a TLS file or an export's checkpoint   16 MiB
+  a line of any file                     16 MiB`
+
+var (
+	errTooLarge = errors.New("the file is larger than the limit")
+	errNotUTF8  = errors.New("the text is not in UTF-8; " + csvtable.ConversionAdvice)
 )
 
 // readText passes the text of a file to read. The name - means standard input.
@@ -29,7 +47,23 @@ func (a *app) readBytes(name string, limit int64, read func(io.Reader) error) er
 	if name == "-" {
 		return read(&sizeLimiter{r: a.stdin, limit: limit})
 	}
-	file, err := os.Open(name) //nolint:gosec // The path comes from the operator.
+	return readLimitedFile(name, limit, read)
+}
+
+// readSmallFile returns the whole text of a TLS file or an export's checkpoint.
+func readSmallFile(path string) (text []byte, _ error) {
+	err := readLimitedFile(path, maxSmallFileBytes, func(r io.Reader) (err error) {
+		text, err = io.ReadAll(decodeText(r))
+		return err
+	})
+	if errors.Is(err, errTooLarge) {
+		err = fmt.Errorf("%s: %w", path, err)
+	}
+	return text, err
+}
+
+func readLimitedFile(path string, limit int64, read func(io.Reader) error) error {
+	file, err := os.Open(path) //nolint:gosec // The path comes from the operator.
 	if err != nil {
 		return err
 	}
@@ -66,7 +100,7 @@ func (l *sizeLimiter) Read(p []byte) (int, error) {
 }
 
 func tooLargeError(limit int64) error {
-	return fmt.Errorf("the file is larger than the limit of %s; check that it is the right file", formatLimit(limit))
+	return fmt.Errorf("%w of %s; check that it is the right file", errTooLarge, formatLimit(limit))
 }
 
 // A lineLimiter fails once a line exceeds maxLineBytes. A line ends at a line feed or a carriage return.

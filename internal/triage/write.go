@@ -133,7 +133,7 @@ func encodeResult(
 	if err != nil {
 		return nil, err
 	}
-	return new(eng.PrepareResult(ctx, rec, owner, clone)), nil
+	return prepareWholeResult(ctx, eng, rec, owner, clone)
 }
 
 // encodeCorrectedResult prepares an operator's replacement for the result of a completed record. It fails if the new
@@ -145,10 +145,18 @@ func encodeCorrectedResult(
 		return nil, fmt.Errorf("%w %s: its result is sealed; correct it from a program that has the Codec",
 			dedupe.ErrNotAllowed, rules.StateOf(&rec, eng.Now()))
 	}
-	prepared := eng.PrepareResult(ctx, rec, o.NewOwner, *o.Result)
-	// When PrepareResult cannot store a body, it drops the body and records the reason in Omitted instead of failing.
-	if prepared.Omitted != o.Result.Omitted {
-		return nil, fmt.Errorf("the new result cannot be stored (%s); check MaxResultBytes, Blobs and Codec",
+	return prepareWholeResult(ctx, eng, rec, o.NewOwner, *o.Result)
+}
+
+// prepareWholeResult fails where [engine.Engine.PrepareResult] would drop the body. Unlike a worker, an operator can
+// try again with a smaller result or none.
+func prepareWholeResult(
+	ctx context.Context, eng *engine.Engine, rec store.Record, owner string, res dedupe.Result,
+) (*dedupe.Result, error) {
+	prepared := eng.PrepareResult(ctx, rec, owner, res)
+	if prepared.Omitted != res.Omitted {
+		return nil, fmt.Errorf("nothing was changed, because the result cannot be stored (%s); "+
+			"resolve the operation with a smaller result or none, or check MaxResultBytes, Blobs and Codec",
 			prepared.Omitted)
 	}
 	return &prepared, nil

@@ -1,13 +1,13 @@
 package queueflags
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"syscall"
@@ -49,14 +49,14 @@ func (k *KafkaFlags) validateLogin() error {
 	return nil
 }
 
-// LoadCredentials reads the certificate files and checks that Password is set if User is. Call ValidateConnection
-// first.
-func (k *KafkaFlags) LoadCredentials() error {
+// LoadCredentials reads the certificate files with readFile, and checks that Password is set if User is. Call
+// ValidateConnection first.
+func (k *KafkaFlags) LoadCredentials(readFile func(path string) ([]byte, error)) error {
 	if k.User != "" && k.Password == "" {
 		return errors.New("--sasl-user needs a password: set CLAIMONCE_KAFKA_PASSWORD")
 	}
 	if k.CAFile != "" {
-		pem, err := os.ReadFile(k.CAFile)
+		pem, err := readFile(k.CAFile)
 		if err != nil {
 			return fmt.Errorf("--tls-ca: %w", err)
 		}
@@ -66,7 +66,12 @@ func (k *KafkaFlags) LoadCredentials() error {
 		}
 	}
 	if k.CertFile != "" {
-		certificate, err := tls.LoadX509KeyPair(k.CertFile, k.KeyFile)
+		certPEM, certErr := readFile(k.CertFile)
+		keyPEM, keyErr := readFile(k.KeyFile)
+		if err := cmp.Or(certErr, keyErr); err != nil {
+			return fmt.Errorf("--tls-cert and --tls-key: %w", err)
+		}
+		certificate, err := tls.X509KeyPair(certPEM, keyPEM)
 		if err != nil {
 			return fmt.Errorf("--tls-cert and --tls-key: %w; both must be PEM files without a passphrase", err)
 		}
