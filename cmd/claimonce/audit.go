@@ -127,7 +127,7 @@ func whoami() string {
 func (a *app) newListDecisionsCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "decisions", Short: "Show who decided what, when and why", Args: requireNoArgs,
-		Long: `decisions shows the operators' entries in the audit table, oldest first. It runs a single query.
+		Long: `decisions shows the operators' entries in the audit table, oldest first.
 If it finds no entries, it checks --operation and --tenant for typos, as list does.
 Entries identify a key by its hash. To find the record, run "inspect hash:HASH --scan".
 
@@ -144,25 +144,32 @@ If the audit trail is a file, follow it with "tail -F" instead. Each entry is on
 		if a.audit == nil {
 			return a.noAuditTableError()
 		}
-		entries, err := a.audit.Decisions(ctx, time.Now().Add(-since))
-		entries = slices.DeleteFunc(entries, func(e audit.Entry) bool { return !isAuditEntryInScope(scope, e) })
-		if err == nil && len(entries) == 0 {
-			a.warnOfScopeTypos(ctx, typoCheckForScope(scope))
-		}
-		switch {
-		case err != nil:
-			return err
-		case a.asJSON:
-			return printJSONLines(a, entries, func(e audit.Entry) audit.Entry { return e })
-		case len(entries) == 0:
-			fmt.Fprintln(a.stdout, "no decisions found")
-		}
-		for _, e := range entries {
-			fmt.Fprintln(a.stdout, formatAuditEntry(e))
-		}
-		return nil
+		return a.printDecisions(ctx, scope, time.Now().Add(-since))
 	})
 	return cmd
+}
+
+func (a *app) printDecisions(ctx context.Context, scope triage.Scope, since time.Time) error {
+	found := false
+	err := a.audit.EachDecision(ctx, since, func(e audit.Entry) error {
+		if !isAuditEntryInScope(scope, e) {
+			return nil
+		}
+		found = true
+		if a.asJSON {
+			return a.printJSON(e)
+		}
+		_, err := fmt.Fprintln(a.stdout, formatAuditEntry(e))
+		return err
+	})
+	if err != nil || found {
+		return err
+	}
+	a.warnOfScopeTypos(ctx, typoCheckForScope(scope))
+	if !a.asJSON {
+		fmt.Fprintln(a.stdout, "no decisions found")
+	}
+	return nil
 }
 
 // isAuditEntryInScope reports whether e belongs to scope s. Markers for dropped entries are always in scope, because

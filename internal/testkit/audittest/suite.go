@@ -22,6 +22,7 @@ type TableUnderTest interface {
 	audit.Sink
 	audit.Reader
 	Dropped(ctx context.Context, since time.Time) ([]audit.Entry, error)
+	EachDecision(ctx context.Context, since time.Time, visit func(audit.Entry) error) error
 }
 
 // RunConformanceTests runs each test on a new, empty table.
@@ -32,6 +33,7 @@ func RunConformanceTests(t *testing.T, create func(*testing.T) TableUnderTest) {
 		"history is ordered by time":        testOrder,
 		"repeated entries are stored once":  testDuplicateAppend,
 		"gaps and decisions filter by time": testSinceFilter,
+		"decisions are read page by page":   testEachDecision,
 		"recent outcomes have no gaps":      func(t *testing.T, table TableUnderTest) { CheckOutcomesQuery(t, table) },
 		"an invalid entry is rejected":      testInvalidEntryRejected,
 	} {
@@ -112,6 +114,31 @@ func testSinceFilter(t *testing.T, table TableUnderTest) {
 				t.Errorf("since %v: got error %v; entries diff %s", since, err, diff)
 			}
 		}
+	}
+}
+
+// The entries fill more than a page of each table, and share their times in threes, so a page ends within a tie.
+func testEachDecision(t *testing.T, table TableUnderTest) {
+	list := SampleEntries(NthOperationKey(1), 1003)
+	for i := range list {
+		list[i].Time = list[i-i%3].Time
+		list[i].Operator, list[i].Reason = "kim", strings.Repeat("x", 1000)
+	}
+	MustAppend(t, table, list...)
+	var got []audit.Entry
+	err := table.EachDecision(t.Context(), list[0].Time, func(e audit.Entry) error {
+		got = append(got, e)
+		return nil
+	})
+	WantEntriesInOrder(t, got, err, len(list))
+
+	visited, errStop := 0, errors.New("stop")
+	err = table.EachDecision(t.Context(), list[3].Time, func(e audit.Entry) error {
+		visited += e.Attempt
+		return errStop
+	})
+	if !errors.Is(err, errStop) || visited != list[3].Attempt {
+		t.Errorf("got entry %d and %v, want only entry 4 and the visitor's error", visited, err)
 	}
 }
 

@@ -145,6 +145,33 @@ func (t *Table) Decisions(ctx context.Context, since time.Time) ([]audit.Entry, 
 	return t.queryEntries(ctx, `operator IS NOT NULL AND time >= $1`, since)
 }
 
+// EachDecision is like [Table.Decisions], but passes each entry to visit instead of holding them all in memory. An
+// import writes an entry for every key. EachDecision makes one indexed query per 1,000 entries, and stops at the first
+// error, including one from visit.
+func (t *Table) EachDecision(ctx context.Context, since time.Time, visit func(audit.Entry) error) error {
+	const (
+		pageSize  = 1000
+		order     = ` ORDER BY time, id COLLATE "C" LIMIT $1`
+		firstPage = `operator IS NOT NULL AND time >= $2` + order
+		nextPage  = `operator IS NOT NULL AND time >= $2::text::timestamptz
+			AND (time > $2::text::timestamptz OR id COLLATE "C" > $3)` + order
+	)
+	rows, err := t.queryRows(ctx, firstPage, pageSize, since)
+	for err == nil {
+		for _, row := range rows {
+			if err := visit(row.decodeEntry()); err != nil {
+				return err
+			}
+		}
+		if len(rows) < pageSize {
+			return nil
+		}
+		last := rows[len(rows)-1]
+		rows, err = t.queryRows(ctx, nextPage, pageSize, last.Time, last.ID)
+	}
+	return err
+}
+
 // Dropped returns the markers for dropped audit entries that were recorded at or after since.
 func (t *Table) Dropped(ctx context.Context, since time.Time) ([]audit.Entry, error) {
 	return t.queryEntries(ctx, `event = 'dropped' AND time >= $1`, since)
@@ -154,17 +181,21 @@ func (t *Table) Dropped(ctx context.Context, since time.Time) ([]audit.Entry, er
 // operator column, so an entry that claims to be from an operator is marked with [audit.Entry.AsUnverified] if that
 // column is NULL.
 func (t *Table) queryEntries(ctx context.Context, where string, args ...any) (entries []audit.Entry, err error) {
-	statement := `SELECT json_agg(json_build_object('Time', time, 'ID', id, 'Entry', entry,
-		'Decided', operator IS NOT NULL) ORDER BY time, id COLLATE "C")
-		FROM (SELECT time, id, operator, entry FROM claimonce_audit WHERE ` + where + `) AS found`
-	var rows []rawRow
-	if err := t.table.Query(ctx, t.table.Pool, statement, args, &rows); err != nil {
-		return nil, wrapError("read", err)
-	}
+	rows, err := t.queryRows(ctx, where, args...)
 	for _, row := range rows {
 		entries = append(entries, row.decodeEntry())
 	}
-	return entries, nil
+	return entries, err
+}
+
+func (t *Table) queryRows(ctx context.Context, where string, args ...any) (rows []rawRow, _ error) {
+	statement := `SELECT json_agg(json_build_object('Time', time, 'ID', id, 'Entry', entry,
+		'Decided', operator IS NOT NULL) ORDER BY time, id COLLATE "C")
+		FROM (SELECT time, id, operator, entry FROM claimonce_audit WHERE ` + where + `) AS found`
+	if err := t.table.Query(ctx, t.table.Pool, statement, args, &rows); err != nil {
+		return nil, wrapError("read", err)
+	}
+	return rows, nil
 }
 
 // A rawRow keeps its entry as raw JSON, so that one malformed row, which any worker can write, does not fail the whole

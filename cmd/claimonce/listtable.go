@@ -1,0 +1,119 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/store"
+)
+
+// The columns of a listTable, in order.
+const (
+	tenantColumn = iota
+	operationColumn
+	keyColumn
+	stateColumn
+	ageColumn
+	groupColumn
+	labelsColumn
+	reasonColumn
+	listColumns // the number of columns
+)
+
+// A listTable collects the output of the list command, whose columns and widths depend on all of its records.
+//
+// It keeps only one string for each record, because a list can have hundreds of thousands. [printColumns] would need
+// several times as much memory.
+type listTable struct {
+	*app
+
+	rows   []string // sanitized cells, separated by tabs
+	widths [listColumns]int
+
+	hasWaiting, hasGroups, hasLabels bool
+	firstWithGroup                   map[string]store.Record // by operation name
+}
+
+func (a *app) newListTable() *listTable {
+	return &listTable{app: a, firstWithGroup: map[string]store.Record{}}
+}
+
+func (t *listTable) add(rec store.Record) {
+	t.hasWaiting = t.hasWaiting || !rec.Terminal() || !rec.Attention.At.IsZero()
+	t.hasLabels = t.hasLabels || len(rec.Labels) > 0
+	if !t.hasGroups && rec.Recovery.ReconcileGroup != "" {
+		first, seen := t.firstWithGroup[rec.Key.Operation]
+		if !seen {
+			t.firstWithGroup[rec.Key.Operation] = rec
+		}
+		t.hasGroups = t.client.ReconcileGroupsMatter(first, rec)
+	}
+	tenant, operation, key := keyTableCells(rec.Key)
+	t.rows = append(t.rows, t.measureRow([listColumns]string{
+		tenantColumn: tenant, operationColumn: operation, keyColumn: key,
+		stateColumn:  withCompletedSteps(t.client.StatusText(rec), rec),
+		ageColumn:    formatAge(t.now(), triage.WaitingSince(rec, t.now())),
+		groupColumn:  rec.Recovery.ReconcileGroup,
+		labelsColumn: formatLabels(rec.Labels),
+		reasonColumn: cmp.Or(t.attentionReason(rec), "-"),
+	}))
+}
+
+// measureRow widens the columns to fit the cells, and returns them as a row.
+func (t *listTable) measureRow(cells [listColumns]string) string {
+	for i := range cells {
+		cells[i] = sanitizeForTerminal(cells[i])
+		t.widths[i] = max(t.widths[i], utf8.RuneCountInString(cells[i]))
+	}
+	return strings.Join(cells[:], "\t")
+}
+
+func (t *listTable) print() {
+	ageHeading := "AGE"
+	if t.hasWaiting {
+		ageHeading = "WAITING"
+	}
+	t.printRow(t.measureRow([listColumns]string{
+		"TENANT", "OPERATION", "KEY", "STATE", ageHeading, "RECONCILE GROUP", "LABELS", "REASON",
+	}))
+	for _, row := range t.rows {
+		t.printRow(row)
+	}
+}
+
+func (t *listTable) printRow(row string) {
+	var line strings.Builder
+	for i, cell := range strings.Split(row, "\t") {
+		switch {
+		case i == groupColumn && !t.hasGroups, i == labelsColumn && !t.hasLabels:
+		case i == reasonColumn:
+			line.WriteString(cell)
+		default:
+			fmt.Fprintf(&line, "%-*s  ", t.widths[i], cell)
+		}
+	}
+	fmt.Fprintln(t.stdout, line.String())
+}
+
+func (a *app) attentionReason(rec store.Record) string {
+	const width = 50
+	reason, cause := rec.Reason, a.client.Advise(rec).Cause
+	if cause == triage.CauseRetrying || cause == triage.CauseLeaseExpired || cause == triage.CausePartial {
+		reason = "" // The stored reason is about an earlier attempt.
+	}
+	if cause == triage.CauseHeld {
+		reason = "needs nobody; the provider's search may be lagging"
+	}
+	return sanitizeAndTruncate(reason, width)
+}
+
+// withCompletedSteps appends the completed steps, if any, to the state of an operation that has not completed.
+func withCompletedSteps(state string, rec store.Record) string {
+	if steps := triage.CompletedSteps(rec); steps != "" {
+		return state + " (completed steps: " + steps + ")"
+	}
+	return state
+}
