@@ -26,12 +26,16 @@ const (
 // ErrNoHeader means that no line near the start of the file contains all the requested column names.
 var ErrNoHeader = errors.New("no header")
 
+// ErrTooLarge stops the reading at once if a callback's error wraps it.
+var ErrTooLarge = errors.New("the file is too large")
+
 // Read calls row for each row below the header, passing the line number and the cells of the named columns with
 // surrounding whitespace removed. The slice is valid only during the call.
 //
-// The header is the first line that contains all the column names, in any order and ignoring case. The separator
-// (comma, semicolon, tab or pipe) is detected from that line. Lines above the header are treated as a title, and a
-// later header marks the start of an appended export. The caller must convert UTF-16 input to UTF-8.
+// The header is the first line that contains all the column names, in any order and as compared by [Fold]. The
+// separator (comma, semicolon, tab or pipe) is detected from that line. Lines above the header are treated as a title,
+// and a later header marks the start of an appended export. The formula ="123" is read as 123. The caller must convert
+// UTF-16 input to UTF-8.
 //
 // If a row is malformed or the callback fails, Read continues and then returns an error that lists the affected line
 // numbers.
@@ -61,7 +65,7 @@ func ReadUntrimmed(r io.Reader, columns []string, row func(number int, cells []s
 // ReadWithTitlesAndFooters is like [Read] but also passes title and footer lines to the callback, which must
 // distinguish them from data rows.
 //
-// The callback receives all cells of each line along with the lowercased header, which is nil for title lines. A line
+// The callback receives all cells of each line along with the folded header, which is nil for title lines. A line
 // below the header may have fewer cells than the header, but never more. Rows from the same export share one header
 // slice, and each appended export gets a new one. A file that may have been truncated mid-row is rejected.
 func ReadWithTitlesAndFooters(r io.Reader, columns []string, row func(number int, header, cells []string) error) error {
@@ -126,7 +130,9 @@ func (p *parser) readFile(text io.Reader) error {
 	if _, err := in.Discard(header.offset); err != nil {
 		return err
 	}
-	return p.readRows(newReader(in, header.separator))
+	quotes := &quoteScanner{separator: p.separator[0], lines: p.titleLines}
+	rows := &chunkJoiningReader{next: func() ([]byte, error) { return quotes.readLine(in) }}
+	return p.readRows(newReader(rows, header.separator))
 }
 
 // CheckEncoding inspects the first bytes of a file and rejects encodings and line endings that would otherwise be
@@ -160,7 +166,8 @@ func findHeader(text string, columns []string) (headerLocation, error) {
 	offset := 0
 	for line := range strings.Lines(text) {
 		for _, separator := range separators {
-			cells, err := newReader(strings.NewReader(line), separator).Read()
+			quotes := quoteScanner{separator: byte(separator)}
+			cells, err := newReader(bytes.NewReader(quotes.unwrapFormulas([]byte(line))), separator).Read()
 			if err == nil && columnIndexes(cells, columns) != nil {
 				return headerLocation{offset: offset, separator: separator}, nil
 			}
@@ -181,7 +188,7 @@ func findHeader(text string, columns []string) (headerLocation, error) {
 // header.
 func columnIndexes(cells, columns []string) (indexes []int) {
 	for _, column := range columns {
-		i := slices.IndexFunc(cells, func(cell string) bool { return matchesColumn(cell, column) })
+		i := columnIndex(cells, column)
 		if i < 0 {
 			return nil
 		}
@@ -190,8 +197,9 @@ func columnIndexes(cells, columns []string) (indexes []int) {
 	return indexes
 }
 
-func matchesColumn(cell, column string) bool {
-	return strings.EqualFold(strings.TrimSpace(cell), column)
+func columnIndex(cells []string, column string) int {
+	column = Fold(column)
+	return slices.IndexFunc(cells, func(cell string) bool { return Fold(cell) == column })
 }
 
 // A parser holds the state of a single call to [Read].
@@ -201,7 +209,7 @@ type parser struct {
 	titleLines int
 	onRow      func(number int, cells []string) error
 
-	header  []string // most recent header, lowercased
+	header  []string // most recent header, folded
 	indexes []int    // index of each requested column in header
 
 	lineErrors LineErrors
@@ -222,7 +230,11 @@ func (p *parser) readRows(in *csv.Reader) error {
 		}
 		number, _ := in.FieldPos(0)
 		number += p.titleLines
-		p.lineErrors.Add(number, p.handleRow(number, record))
+		err = p.handleRow(number, record)
+		if errors.Is(err, ErrTooLarge) {
+			return err
+		}
+		p.lineErrors.Add(number, err)
 	}
 }
 
@@ -230,8 +242,8 @@ func (p *parser) handleRow(number int, record []string) error {
 	if indexes := columnIndexes(record, p.columns); indexes != nil {
 		p.indexes = indexes
 		p.header = make([]string, len(record))
-		for i, name := range trimCells(record) {
-			p.header[i] = strings.ToLower(name)
+		for i, name := range record {
+			p.header[i] = Fold(name)
 		}
 		return p.checkUniqueColumns(record)
 	}
@@ -266,7 +278,7 @@ func (p *parser) quoteSpansRows(record []string) bool {
 
 func (p *parser) checkUniqueColumns(header []string) error {
 	for i, column := range p.columns {
-		if slices.ContainsFunc(header[p.indexes[i]+1:], func(cell string) bool { return matchesColumn(cell, column) }) {
+		if columnIndex(header[p.indexes[i]+1:], column) >= 0 {
 			return fmt.Errorf("two columns have the name %q; rename one", column)
 		}
 	}
