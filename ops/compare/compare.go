@@ -162,6 +162,7 @@ func Run(ctx context.Context, client *dedupe.Client, s Statement) (Comparison, e
 		return Comparison{}, err
 	}
 	s.MaxLatency = cmp.Or(s.MaxLatency, defaultMaxLatency)
+	s.Lines = checkSignsAcrossStatements(s.Lines)
 	eng := engine.FromClient(client)
 	comparer := newStatementComparer(s, eng.Now(), eng.Rules().MaxClockSkew)
 	defer comparer.close()

@@ -54,6 +54,7 @@ func (c *statementComparer) reportMissingPayments() {
 		// which makes the comparison inconclusive.
 		expected := len(c.Steps) > 0 || len(c.bookedSteps) == 0 || c.bookedSteps[baseStepName(s.step)]
 		switch {
+		case c.index.mayBeInBatch(s.providerID): // The index reports the lines that could be this step's.
 		case !expected:
 			c.skippedSteps[baseStepName(s.step)] = true
 		case missing.EndedAt >= to.UnixMilli():

@@ -72,7 +72,7 @@ func FindPaid(ops []RequestedOperation, lines []StatementLine) (PaymentReport, e
 		}
 		booked[i] = make([][]lineKeyMatch, len(op.allSteps()))
 	}
-	idx := newStatementIndex(lines)
+	idx := newStatementIndex(checkSignsAcrossStatements(lines))
 	// A step's key also depends on counters that some retries increment. Those were lost with the record, so try the
 	// most likely values first, and continue only while some line with a key is still unmatched.
 	for _, search := range keySearchRanges() {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sort"
 	"strings"
 
 	"github.com/claimonce/claimonce/internal/rules"
@@ -38,6 +39,10 @@ type statementIndex struct {
 
 	unclassified map[int32]bool // unclassified lines that are relevant to a step
 	conflicts    []string       // pairs of lines that may or may not describe the same payment
+
+	// batches has an entry for each ID that was looked up and appears on many lines. The value is nil unless the ID
+	// belongs to a batch.
+	batches map[searchToken]*batch
 }
 
 type lineMatchFlags struct {
@@ -58,7 +63,8 @@ type tokenLinePair struct {
 func newStatementIndex(lines []StatementLine) *statementIndex {
 	idx := &statementIndex{
 		lines: lines, flags: make([]lineMatchFlags, len(lines)), unclassified: map[int32]bool{},
-		byKey: make(linesBySearchToken, 0, len(lines)), byID: make(linesBySearchToken, 0, len(lines)),
+		batches: map[searchToken]*batch{},
+		byKey:   make(linesBySearchToken, 0, len(lines)), byID: make(linesBySearchToken, 0, len(lines)),
 	}
 	for i, line := range lines {
 		idx.addToIndexes(int32(i), line) // i cannot overflow: two billion lines would not fit in memory.
@@ -95,12 +101,21 @@ func (idx *statementIndex) addToIndexes(i int32, line StatementLine) {
 	}
 }
 
-func (l linesBySearchToken) find(t searchToken) (lines []int32) {
-	i, _ := slices.BinarySearchFunc(l, t, func(p tokenLinePair, t searchToken) int {
+// pairsOf returns the part of the table that has the token t.
+func (l linesBySearchToken) pairsOf(t searchToken) linesBySearchToken {
+	start, found := slices.BinarySearchFunc(l, t, func(p tokenLinePair, t searchToken) int {
 		return bytes.Compare(p.token[:], t[:])
 	})
-	for ; i < len(l) && l[i].token == t; i++ {
-		lines = append(lines, l[i].line)
+	if !found {
+		return nil
+	}
+	l = l[start:]
+	return l[:sort.Search(len(l), func(i int) bool { return l[i].token != t })]
+}
+
+func (l linesBySearchToken) find(t searchToken) (lines []int32) {
+	for _, pair := range l.pairsOf(t) {
+		lines = append(lines, pair.line)
 	}
 	return lines
 }
@@ -172,12 +187,12 @@ func (idx *statementIndex) matchKeys(
 // mentionsRecord reports whether any line contains the downstream key or provider ID of one of rec's steps. It reads
 // only the immutable lookup tables, so it is safe to call concurrently with any other method.
 func (idx *statementIndex) mentionsRecord(rec *store.Record) (found bool) {
-	check := func(key searchToken) { found = found || len(idx.byKey.find(key)) > 0 }
+	check := func(key searchToken) { found = found || len(idx.byKey.pairsOf(key)) > 0 }
 	for _, step := range stepsOf(rec) {
 		forEachDownstreamKey(rec.Key, step.Name, keyEpochAndGenerationOf(rec, step), keySearchRange{}, check)
 		if !found && step.ProviderID != "" {
 			id := searchTokenOfID(step.ProviderID)
-			found = len(idx.byID.find(id)) > 0 || len(idx.byMentionedID.find(id)) > 0
+			found = len(idx.byID.pairsOf(id)) > 0 || len(idx.byMentionedID.pairsOf(id)) > 0
 		}
 	}
 	return found
@@ -233,13 +248,18 @@ func (idx *statementIndex) markMatched(found ...int32) {
 
 // linesWithID returns the lines that contain a provider ID. Several steps may share a line that has no key, because a
 // hold and its capture often return the same ID. A line that has a key and is already matched is omitted, unless:
-//   - the line is a failure with id in its ID column, or
+//   - the line is a failure with id in its ID column, except for a decline of one of several payments with that ID, or
 //   - the line could be a return, and no step recorded it as its own payment.
+//
+// It returns nothing for the ID of a [batch].
 func (idx *statementIndex) linesWithID(id string) []int32 {
 	if id == "" {
 		return nil
 	}
 	t := searchTokenOfID(id)
+	if idx.batchOf(t) != nil {
+		return nil
+	}
 	lines := idx.byID.find(t)
 	for _, i := range idx.byMentionedID.find(t) {
 		if idx.lines[i].Status == LinePaid { // It may be another step's payment, such as the capture of this hold.
@@ -250,7 +270,8 @@ func (idx *statementIndex) linesWithID(id string) []int32 {
 	}
 	return slices.DeleteFunc(lines, func(i int32) bool {
 		line, flags := idx.lines[i], idx.flags[i]
-		ownFailure := line.Status != LinePaid && line.idEquals(id)
+		ownFailure := line.Status != LinePaid && line.idEquals(id) &&
+			(line.Status != LineDeclined || !idx.isSharedByKeys(t))
 		mayReturn := line.Status != LinePaid && line.Status != LineDeclined && !flags.isRecordedBooking
 		return flags.hasKey && flags.matched && !ownFailure && !mayReturn
 	})
@@ -258,150 +279,17 @@ func (idx *statementIndex) linesWithID(id string) []int32 {
 
 // linesReferencingPayments returns the lines, such as returns, that contain the ID of one of the payments in found.
 func (idx *statementIndex) linesReferencingPayments(found []int32) (lines []int32) {
+	seen := map[string]bool{}
 	for _, i := range found {
-		if idx.lines[i].Status == LinePaid {
-			lines = append(lines, idx.linesWithID(idx.lines[i].ID)...)
+		if line := idx.lines[i]; line.Status == LinePaid && !seen[line.ID] {
+			seen[line.ID] = true
+			lines = append(lines, idx.linesWithID(line.ID)...)
 		}
 	}
 	// A payment that has a key belongs to the step that used the key, even if it shares an ID with this step's payment.
 	return slices.DeleteFunc(lines, func(i int32) bool {
 		return idx.lines[i].Status == LinePaid && idx.flags[i].hasKey
 	})
-}
-
-// A stepPaymentSummary summarizes all the statement lines that belong to one step.
-type stepPaymentSummary struct {
-	paid   []StatementLine // one line per booking, excluding bookings whose ID appears in a decline or return
-	failed []StatementLine // the declines and returns
-	// ambiguousDeclines may refer either to an earlier attempt, which is harmless, or to the payment itself.
-	ambiguousDeclines []StatementLine
-	returned          bool // The step's payment was reversed, or may have been.
-	unclassified      bool // At least one line is unclassified, so the other fields are empty.
-}
-
-// summarizePayments marks a step's lines as matched and determines which payments are still in effect. It ignores line
-// order, because some exports list the newest first. retried indicates that the step may have sent the same key twice,
-// in which case a decline may belong to an attempt that preceded the payment.
-func (idx *statementIndex) summarizePayments(found []int32, retried bool) (summary stepPaymentSummary) {
-	idx.markMatched(found...)
-	slices.Sort(found)
-	var booked []StatementLine
-	for _, i := range slices.Compact(found) {
-		switch line := idx.lines[i]; line.Status { //nolint:exhaustive // Other statuses count as unclassified.
-		case LinePaid:
-			booked = append(booked, line)
-		case LineDeclined, LineReturned:
-			summary.failed = append(summary.failed, line)
-		default:
-			idx.unclassified[i] = true
-			summary.unclassified = true
-		}
-	}
-	if summary.unclassified {
-		return stepPaymentSummary{unclassified: true}
-	}
-	summary.paid = idx.distinctBookings(booked)
-	for _, failure := range summary.failed {
-		cancels := func(paid StatementLine) bool { return paid.hasProviderID() && failure.mentionsID(paid.ID) }
-		mayCancel := func(paid StatementLine) bool { return !isDifferentAttempt(failure, paid, retried) }
-		mayShareKey := func(paid StatementLine) bool { return !isDifferentAttempt(failure, paid, false) }
-		switch {
-		// The failure contains a payment's ID, so it cancels that payment.
-		case slices.ContainsFunc(booked, cancels):
-			summary.paid = slices.DeleteFunc(summary.paid, cancels)
-		// Even without a matching ID, assume that the payment was reversed if the line is a return, or is a decline
-		// that no other attempt explains.
-		case failure.Status == LineReturned || slices.ContainsFunc(booked, mayCancel):
-			summary.returned = true
-		// The step was retried, so the decline is ambiguous: either an earlier attempt was declined, or the payment was
-		// accepted and failed later.
-		case slices.ContainsFunc(booked, mayShareKey):
-			summary.ambiguousDeclines = append(summary.ambiguousDeclines, failure)
-		}
-	}
-	summary.returned = summary.returned || len(booked) > 0 && len(summary.paid) == 0
-	return summary
-}
-
-// isDifferentAttempt reports whether a decline and a payment belong to different attempts of a step, in which case the
-// decline does not cancel the payment. That is true if they have different keys, or if the step was retried and both
-// have a provider ID. The caller must first check that the decline does not contain the payment's ID.
-func isDifferentAttempt(declined, paid StatementLine, retried bool) bool {
-	bothKeyed := containsDownstreamKey(declined.Reference) && containsDownstreamKey(paid.Reference)
-	return bothKeyed && !haveCommonKey(declined.searchText(), paid.Reference) ||
-		retried && declined.hasProviderID() && paid.hasProviderID()
-}
-
-// distinctBookings returns one line per booking. A booking can appear more than once if exports overlap or its status
-// changes.
-func (idx *statementIndex) distinctBookings(booked []StatementLine) (lines []StatementLine) {
-	for n, line := range booked {
-		earlier := booked[:n]
-		if !slices.ContainsFunc(earlier, line.isRepeatOf) {
-			lines = append(lines, line)
-			continue
-		}
-		idx.repeatedLines++
-		if i := slices.IndexFunc(earlier, line.mayBeSeparateBooking); i >= 0 {
-			idx.conflicts = append(idx.conflicts, earlier[i].location()+" and "+line.location())
-		}
-	}
-	return lines
-}
-
-// isRepeatOf reports whether two payment lines for the same step appear to be the same booking.
-func (l StatementLine) isRepeatOf(other StatementLine) bool {
-	if l.hasProviderID() {
-		return l.idEquals(other.ID)
-	}
-	// Without a provider ID, only an identical row from a different export is a repeat; identical rows within one
-	// export are separate payments. exportIndex is 0 for lines built by the caller, whose export is unknown.
-	return l.metadata().exportIndex > 0 && l.equals(other) && !l.isFromSameExport(other)
-}
-
-// mayBeSeparateBooking reports whether a line that looks like a repeat of other could in fact be a separate booking.
-func (l StatementLine) mayBeSeparateBooking(other StatementLine) bool {
-	switch {
-	// Without an ID, two payments on the same day can produce identical rows. Treat them as one booking only if they
-	// include a time of day and come from different exports.
-	case !l.hasProviderID():
-		return l.equals(other) && (!l.metadata().hasTimeOfDay || l.isFromSameExport(other))
-	case !l.idEquals(other.ID):
-		return false
-	// The ID and status both match. Overlapping exports explain that only if the rows come from different exports and
-	// their other cells match too.
-	case l.metadata().statusCells == other.metadata().statusCells:
-		return l.digest != other.digest || l.isFromSameExport(other)
-	}
-	// The statuses differ, for example pending and settled. A status change can add IDs to a booking but never alters
-	// existing ones, so rows with the same number of IDs but different values may be separate bookings.
-	return l.metadata().otherIDCount == other.metadata().otherIDCount && l.idDigest != other.idDigest
-}
-
-// equals reports whether two rows have the same content. The digest covers the cells other than Reference and ID.
-func (l StatementLine) equals(other StatementLine) bool {
-	return l.digest == other.digest && l.Reference == other.Reference && l.ID == other.ID
-}
-
-// isFromSameExport reports whether l and other are distinct rows under the same header in the same file.
-func (l StatementLine) isFromSameExport(other StatementLine) bool {
-	export := l.metadata().exportIndex
-	return export > 0 && export == other.metadata().exportIndex && l.File == other.File && l.Number != other.Number
-}
-
-// isPaidTwice reports whether found contains two distinct payments and no return, without marking any line as matched.
-// It is a quick check for steps outside the tenant or operation being compared. The caller is not required to classify
-// those steps' lines, so two unclassified lines with the same status text also count as payments.
-func (idx *statementIndex) isPaidTwice(found []int32) bool {
-	return !slices.ContainsFunc(found, func(i int32) bool { return idx.lines[i].Status == LineReturned }) &&
-		slices.ContainsFunc(found, func(i int32) bool {
-			return slices.ContainsFunc(found, func(j int32) bool {
-				first, second := idx.lines[i], idx.lines[j]
-				mayBePaid := first.Status == LinePaid ||
-					first.Status == lineUnclassified && first.metadata().statusCells == second.metadata().statusCells
-				return i < j && mayBePaid && first.Status == second.Status && !second.isRepeatOf(first)
-			})
-		})
 }
 
 // describeProblemLocations formats a problem followed by the places where it occurs. It returns nil if places is empty.
@@ -438,7 +326,8 @@ func (idx *statementIndex) unclearLineProblems() (problems []string, unclassifie
 		describeProblemLocations("these lines mention a payment but don't match the header; "+
 			"ask the provider what they mean", locations),
 		describeProblemLocations("these lines share an id or have none, so one may be a second payment or a return; "+
-			"ask the provider, and see docs/runbooks.md#statement-lines-share-an-id", idx.conflicts))
+			"ask the provider, and see docs/runbooks.md#statement-lines-share-an-id", idx.conflicts),
+		idx.batchProblems())
 	return problems, len(cells) > 0
 }
 
@@ -450,6 +339,7 @@ func (idx *statementIndex) unmatchedLines(
 ) (unexplained []Discrepancy, unrelated []StatementLine) {
 	type booking struct{ reference, id string }
 	seen := map[booking]bool{}
+	inBatch := idx.unclearBatchLines()
 	for i, line := range idx.lines {
 		// Declines, ignored lines, titles and footers are not payments, so they do not need a matching record.
 		if idx.flags[i].matched || line.Status == LineDeclined || line.Status == LineIgnored ||
@@ -458,6 +348,7 @@ func (idx *statementIndex) unmatchedLines(
 		}
 		b := booking{strings.ToLower(line.Reference), normalizeID(line.ID)}
 		switch {
+		case inBatch[int32(i)]: // unclearLineProblems reports it.
 		case !idx.flags[i].hasKey && !idx.flags[i].mentionsID && fileHasKeys(line):
 			unrelated = append(unrelated, line)
 		// The line may be ours, but we cannot tell whether it is a payment. unclearLineProblems asks the caller to

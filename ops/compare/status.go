@@ -1,0 +1,169 @@
+package compare
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/claimonce/claimonce/internal/stdext/csvtable"
+)
+
+// This file derives the status of a statement's row from its cells, according to [StatementColumns.Statuses].
+
+const wildcardValue = "*"
+
+var (
+	// These patterns match the usual names of columns that can indicate a decline or a return. Values in such columns
+	// must be classified even if the caller forgot to list the column.
+	statusColumnPattern = regexp.MustCompile(
+		`^((transaction(al)?|payment|payout|refund|transfer|record|row|action)[ _]?)?` +
+			`(status|state|result|type|event code|debit or credit|direction|reporting_category)$`)
+	amountColumnPattern         = regexp.MustCompile(`^(amount|debit|gross( in .*|[ _]amount)?)$`)
+	reversedAmountColumnPattern = regexp.MustCompile(`^((refunded|reversed)[ _]amount|amount[ _](refunded|reversed))$`)
+	failureWordPattern          = regexp.MustCompile(`void|rever[st]|return|chargeback|cancel|declin|denied|fail|reject|refus`)
+)
+
+// statusRules holds the caller's statuses by folded column and value.
+type statusRules map[string]map[string]LineStatus
+
+func parseStatusRules(statuses map[string]LineStatus) (statusRules, error) {
+	rules := statusRules{}
+	for cell, status := range statuses {
+		column, value, ok := strings.Cut(cell, "=")
+		column, value = csvtable.Fold(column), foldValue(value)
+		other, repeated := rules[column][value]
+		switch {
+		case !ok || column == "" || repeated && other != status:
+			return nil, fmt.Errorf("compare: %q must be a unique column=value pair, such as status=paid", cell)
+		case value == wildcardValue && (status != LinePaid || strings.HasSuffix(column, "status")):
+			return nil, fmt.Errorf("compare: %q could hide a failed or duplicate payment; list each value", cell)
+		case status == LineIgnored && isFailureStatusText(column, value):
+			return nil, fmt.Errorf("compare: ignoring %q could hide a failure; mark it declined or returned", cell)
+		case rules[column] == nil:
+			rules[column] = map[string]LineStatus{}
+		}
+		rules[column][value] = status
+	}
+	return rules, nil
+}
+
+func foldValue(cell string) string { return trimSpreadsheetMarks(csvtable.Fold(cell)) }
+
+// listAnyValue reports whether the rules have more than wildcards, which say nothing about a line.
+func (r statusRules) listAnyValue() bool {
+	for _, values := range r {
+		for value := range values {
+			if value != wildcardValue {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (r statusRules) listASign(column string) bool {
+	return slices.ContainsFunc([]string{positive, negative, debit, credit}, func(sign string) bool {
+		_, listed := r[column][sign]
+		return listed
+	})
+}
+
+// statusOf returns the configured value that matches a cell, and its status. If the cell is unclassified, it returns
+// the value that the caller needs to classify.
+func (r statusRules) statusOf(column, cell string) (string, LineStatus) {
+	value := foldValue(cell)
+	if status, ok := r[column][value]; ok {
+		return value, status
+	}
+	sign, isAmount := amountSign(value)
+	bySign := r.listASign(column)
+	holdsAmounts := bySign || isAmount && isAmountColumn(column)
+	// In another column, require a decimal separator, or the status "p" would match the code P2.
+	if status, ok := r[column][sign]; ok && isAmount && (holdsAmounts || strings.ContainsAny(value, ".,")) {
+		return sign, status
+	}
+	unclearSign := bySign && isAmount && sign != positive && sign != negative
+	if status, ok := r[column][wildcardValue]; ok && !unclearSign && !isFailureStatusText(column, value) {
+		return wildcardValue, status
+	}
+	if isAmount && holdsAmounts {
+		return sign, lineUnclassified
+	}
+	return value, lineUnclassified
+}
+
+func isAmountColumn(column string) bool {
+	return amountColumnPattern.MatchString(column) || reversedAmountColumnPattern.MatchString(column)
+}
+
+// isFailureStatusText reports whether a status cell indicates a failure, such as "reversed". Fees, such as "reversal
+// fee", do not count.
+func isFailureStatusText(column, value string) bool {
+	return failureWordPattern.MatchString(value) && !strings.Contains(value, "fee") &&
+		(statusColumnPattern.MatchString(column) || isOutcomeColumn(column))
+}
+
+// isOutcomeColumn reports whether a column holds a transaction's outcome, as opposed to its type.
+func isOutcomeColumn(column string) bool {
+	return strings.HasSuffix(column, "status") || column == "state" || column == "result"
+}
+
+// checkStatusEncoding rejects a non-UTF-8 cell that could be one of the caller's status values in a different encoding.
+// Such a cell would fail to match, so a wildcard could count a return as paid. Other cells, such as a customer's name,
+// may use any encoding.
+func (s *statementReader) checkStatusEncoding(cells []string) error {
+	for i, cell := range cells {
+		if !s.needsStatus[i] || utf8.ValidString(cell) {
+			continue
+		}
+		for value := range s.statuses[s.header[i]] {
+			if csvtable.DependsOnEncoding(value) {
+				return fmt.Errorf("the column %q cannot be matched because the file is not in UTF-8; %s, "+
+					"and keep this line", s.header[i], csvtable.ConversionAdvice)
+			}
+		}
+	}
+	return nil
+}
+
+// classifyRow sets the line's status, and notes in meta which cells determined it. It returns the cells that are the
+// same in every download. Those matched by "*", such as "Exported at", may change, so they are returned empty.
+func (s *statementReader) classifyRow(line *StatementLine, meta *sharedLineMetadata, cells []string) []string {
+	var byStatus [lineTitleOrFooter]string
+	stableCells := slices.Clone(cells)
+	mayHaveFailed := false
+	for i, cell := range cells {
+		if !s.needsStatus[i] {
+			continue
+		}
+		column := s.header[i]
+		value, status := s.statuses.statusOf(column, cell)
+		description := strconv.Quote(column+"="+value) + "\n"
+		if s.hasOptionalSign[i] && isKnownSign(value) {
+			meta.unlistedSigns += description
+			continue
+		}
+		if s.hasOptionalSign[i] && strings.ContainsAny(cell, nonzeroDigits) {
+			meta.hasUnclearSign = true
+		}
+		if value == wildcardValue {
+			stableCells[i] = ""
+		}
+		line.Status = max(line.Status, status)
+		byStatus[status] += description
+		mayHaveFailed = mayHaveFailed || status == LineDeclined || status == LineReturned ||
+			status == lineUnclassified && cell != "" && (isOutcomeColumn(column) || isFailureStatusText(column, value))
+	}
+	if byStatus[LineIgnored] != "" && !mayHaveFailed {
+		line.Status = LineIgnored // The caller does not have to classify a fee's other cells, such as its amount.
+	}
+	if line.Status == LinePaid && len(s.statuses) == 0 && len(s.header) > len(s.requiredColumns) {
+		line.Status = lineUnclassified // Any of the other columns could hold the line's status.
+		byStatus[lineUnclassified] = "the column that shows a line's status or amount\n"
+	}
+	meta.statusCells = byStatus[line.Status]
+	return stableCells
+}
