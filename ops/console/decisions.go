@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/ops/audit"
 )
 
 const (
@@ -30,18 +32,63 @@ func (c *Console) showDecisions(ctx context.Context, req authorizedRequest) (pag
 	if !d.HasAuditReader {
 		return p, nil
 	}
-	entries, err := c.cfg.Client.AuditReader.Decisions(ctx, time.Now().UTC().AddDate(0, 0, -d.Days))
-	for _, e := range slices.Backward(timelineEventsOf(entries)) {
-		switch {
-		case !c.cfg.Scope.Contains(dedupe.Key{Tenant: e.Tenant, Operation: e.Operation}):
-		case len(d.Events) == maxDecisions:
-			d.OmittedEvents++
-		default:
-			// By default, audit entries hold only a key's hash. Show the key itself if this console has seen it.
-			key, _ := c.keysByHash.get(e.KeyHash)
-			e.Key = cmp.Or(e.Key, key.ID)
-			d.Events = append(d.Events, e)
+	newest := newestDecisions{awaitsOutcome: map[entryAuthor]bool{}}
+	since := time.Now().UTC().AddDate(0, 0, -d.Days)
+	err := eachDecision(ctx, c.cfg.Client.AuditReader, since, func(e audit.Entry) {
+		if c.cfg.Scope.Contains(dedupe.Key{Tenant: e.Tenant, Operation: e.Operation}) {
+			newest.add(e)
 		}
+	})
+	if err != nil {
+		return p, err
 	}
-	return p, err
+	events := timelineEventsOf(newest.entries)
+	for _, e := range slices.Backward(events[max(0, len(events)-maxDecisions):]) {
+		// By default, audit entries hold only a key's hash. Show the key itself if this console has seen it.
+		key, _ := c.keysByHash.get(e.KeyHash)
+		e.Key = cmp.Or(e.Key, key.ID)
+		d.Events = append(d.Events, e)
+	}
+	d.OmittedEvents = newest.events - len(d.Events)
+	return p, nil
+}
+
+// A decisionStreamer is an audit table that can read its decisions without holding them all in memory.
+type decisionStreamer interface {
+	EachDecision(ctx context.Context, since time.Time, visit func(audit.Entry) error) error
+}
+
+func eachDecision(ctx context.Context, r audit.Reader, since time.Time, visit func(audit.Entry)) error {
+	if table, ok := r.(decisionStreamer); ok {
+		return table.EachDecision(ctx, since, func(e audit.Entry) error {
+			visit(e)
+			return nil
+		})
+	}
+	entries, err := r.Decisions(ctx, since)
+	for _, e := range entries {
+		visit(e)
+	}
+	return err
+}
+
+// newestDecisions keeps enough entries to fill the page and only counts the rest, because an import writes an entry for
+// every key, and the console may share its memory with a worker.
+type newestDecisions struct {
+	entries       []audit.Entry
+	events        int                  // the number that [timelineEventsOf] would return for all the entries
+	awaitsOutcome map[entryAuthor]bool // authors whose last entry is an intent that an outcome would replace
+}
+
+func (n *newestDecisions) add(e audit.Entry) {
+	by := authorOf(e)
+	if !n.awaitsOutcome[by] || e.Outcome == triage.OutcomeIntended {
+		n.events++
+	}
+	delete(n.awaitsOutcome, by)
+	if isReplacedByOutcome(e) {
+		n.awaitsOutcome[by] = true
+	}
+	const maxEntries = 2 * maxDecisions // An intent and its outcome make one event.
+	n.entries = append(n.entries[max(0, len(n.entries)+1-maxEntries):], e)
 }
