@@ -14,6 +14,7 @@
 //	stuck.go     when a retry after a lookup counts as stuck
 //	latency.go   what an operator may do before a request is visible at the provider
 //	terminal.go  what a terminal record keeps
+//	erase.go     what an erasure removes from a terminal record
 //
 // The tables in table_*_test.go give the result of every event in every state. To change a rule, edit its file and the
 // matching rows. The tests in tests/modelcheck then search for crashes and races that break the new rule.
