@@ -28,6 +28,8 @@ type exportLine struct {
 
 	MayHaveEffect bool            `json:"may_have_effect,omitempty"`
 	Result        *exportedResult `json:"result,omitempty"` // shadows recordJSON.Result, whose body is in base64
+
+	Messages []exportedMessage `json:"messages,omitempty"` // likewise shadows recordJSON.Messages
 }
 
 // An exportTotal is the last line of an export that holds all the records of one operation. Without it, import could
@@ -36,13 +38,22 @@ type exportTotal struct {
 	TotalRecords int `json:"total_records"`
 }
 
-// An exportedResult is a handler's result in an export. The body is included only with --result, in at most one of the
-// fields JSON, Text, Base64 and Stored.
+// An exportedResult is a handler's result in an export. The body is included only with --result.
 type exportedResult struct {
 	Status      int               `json:"status,omitempty"`
 	ContentType string            `json:"content_type,omitempty"`
 	Headers     map[string]string `json:"headers,omitempty"`
+	exportedBody
+}
 
+// Reasons why an export has no readable body.
+const (
+	omittedUndecodable = "sealed_or_corrupt"
+	omittedTooLong     = "too_long_for_a_cell"
+)
+
+// An exportedBody holds the body of a result or an outbox message in at most one of JSON, Text, Base64 and Stored.
+type exportedBody struct {
 	JSON          json.RawMessage      `json:"json,omitempty"`
 	Text          string               `json:"text,omitempty"`
 	Base64        []byte               `json:"base64,omitempty"`  // used if the body is not valid UTF-8
@@ -63,9 +74,10 @@ type undecodedResultBody struct {
 func (e *exportCmd) buildLine(ctx context.Context, rec store.Record) exportLine {
 	line := exportLine{recordJSON: e.newRecordJSON(rec), MayHaveEffect: triage.UnsafeToRepeat(rec)}
 	if res := rec.Result; res != nil {
-		line.Result = &exportedResult{Status: res.Status, ContentType: res.ContentType, OmittedReason: res.Omitted}
+		line.Result = &exportedResult{Status: res.Status, ContentType: res.ContentType}
+		line.Result.OmittedReason = res.Omitted
 	} else if rec.Imported {
-		line.Result = &exportedResult{OmittedReason: "imported"}
+		line.Result = &exportedResult{exportedBody: exportedBody{OmittedReason: "imported"}}
 	}
 	if !e.withResult {
 		return line
@@ -73,6 +85,7 @@ func (e *exportCmd) buildLine(ctx context.Context, rec store.Record) exportLine 
 	line.Steps = stepsToJSON(e.client.DescribeStepsWithIDs(rec))
 	if rec.Result != nil {
 		e.addResultBody(ctx, line.Result, rec)
+		line.Messages = e.exportMessages(ctx, rec)
 	}
 	return line
 }
@@ -87,18 +100,18 @@ func (e *exportCmd) addResultBody(ctx context.Context, dst *exportedResult, rec 
 	case stored.Blob != "":
 		dst.OmittedReason = "in_blob_store"
 	case err != nil || res.Unavailable:
-		dst.OmittedReason = "sealed_or_corrupt"
+		dst.OmittedReason = omittedUndecodable
 	default:
 		dst.OmittedReason = res.Omitted
-		dst.setBody(res.Body)
+		dst.setBody(dst.ContentType, res.Body)
 	}
 	if dst.OmittedReason != "" && (len(stored.Body) > 0 || stored.Blob != "") {
 		dst.Stored = &undecodedResultBody{stored.Body, stored.Encoding, stored.Size, stored.Blob, stored.BlobDigest}
 	}
 }
 
-func (r *exportedResult) setBody(body []byte) {
-	mayBeJSON := r.ContentType == "" || strings.Contains(strings.ToLower(r.ContentType), "json")
+func (r *exportedBody) setBody(contentType string, body []byte) {
+	mayBeJSON := contentType == "" || strings.Contains(strings.ToLower(contentType), "json")
 	switch {
 	case !utf8.Valid(body):
 		r.Base64 = body
@@ -216,6 +229,9 @@ func (e *exportCmd) buildCSVRow(line exportLine, step stepJSON) *csvRow {
 	row.add("imported", strconv.FormatBool(line.Imported))
 	row.add("labels", labelsCell(line.Labels))
 	row.add("id", line.ID)
+	if e.withResult {
+		row.add("messages", messagesCell(line.Messages))
+	}
 	return row
 }
 
@@ -267,7 +283,7 @@ func resultCell(res *exportedResult) (text, omittedReason string) {
 	case len(res.Base64) > 0:
 		return "", "not_text"
 	case len(text) > maxCellLength:
-		return "", "too_long_for_a_cell"
+		return "", omittedTooLong
 	}
 	return text, res.OmittedReason
 }
@@ -276,13 +292,7 @@ func labelsCell(labels map[string]string) string {
 	if len(labels) == 0 {
 		return ""
 	}
-	var cell strings.Builder
-	encoder := json.NewEncoder(&cell)
-	encoder.SetEscapeHTML(false)
-	if encoder.Encode(labels) != nil {
-		return ""
-	}
-	return strings.TrimSpace(cell.String())
+	return jsonCell(labels)
 }
 
 // spreadsheetTime formats t in UTC without the "T" and time zone of RFC 3339, which would make a spreadsheet treat the
