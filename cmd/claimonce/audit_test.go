@@ -37,6 +37,7 @@ func TestAuditEntryIsWrittenBeforeEveryChange(t *testing.T) {
 	for command, args := range map[string]string{
 		"resolve": "lost -o refund -t acme --skip-steps --yes",
 		"redrive": "-o refund -t acme --queue refunds --yes",
+		"erase":   "expired -o refund -t acme --yes",
 		"purge":   "--yes", "export": "--result --remove " + file,
 	} {
 		withCLI(t, func(t *testing.T, h *harness) {

@@ -41,6 +41,9 @@ func (c *Client) writeDecision(
 			Outcome: t.Outcome, Incident: t.Incident, Attempt: t.Attempt, Status: t.Status,
 			Operator: t.Operator, Err: t.Err, Steps: steps,
 		})
+		if action == rules.ActionErase.String() { // The engine would report an expired record as newly created.
+			e.From = e.To
+		}
 		addResolutionToAuditEntry(&e, rec, ev)
 		auditErr = writeOutcomeAuditEntry(ctx, c.AuditSink, e)
 	}
