@@ -100,7 +100,9 @@ func (e *itemEncoder) value(v reflect.Value) types.AttributeValue {
 	case **store.Result:
 		return e.nested(resultFields, *p)
 	case *[]store.OutboxMessage:
-		return e.messages(*p)
+		return encodeList(e, messageFields, *p)
+	case *[]store.HistoryEntry:
+		return encodeList(e, historyFields, *p)
 	}
 	panic("dynamo: cannot encode type " + v.Type().String()) // Unreachable: a test encodes every field.
 }
@@ -111,10 +113,10 @@ func (e *itemEncoder) nested(fields []storedField, from any) types.AttributeValu
 	return &types.AttributeValueMemberM{Value: it}
 }
 
-func (e *itemEncoder) messages(messages []store.OutboxMessage) types.AttributeValue {
-	list := make([]types.AttributeValue, len(messages))
-	for i := range messages {
-		list[i] = e.nested(messageFields, &messages[i])
+func encodeList[T any](e *itemEncoder, fields []storedField, elements []T) types.AttributeValue {
+	list := make([]types.AttributeValue, len(elements))
+	for i := range elements {
+		list[i] = e.nested(fields, &elements[i])
 	}
 	return &types.AttributeValueMemberL{Value: list}
 }

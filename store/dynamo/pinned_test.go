@@ -22,8 +22,11 @@ func TestSchema1ItemsMatchGoldenFiles(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			got := toWire(t, mustEncode(t, rec))
-			file := filepath.Join("../../tests/compat/v0.1/dynamo", name+".json")
-			want, err := os.ReadFile(file)
+			files, _ := filepath.Glob("../../tests/compat/*/dynamo/" + name + ".json")
+			if len(files) != 1 {
+				t.Fatalf("got the files %q, want one with this item:\n%s", files, got)
+			}
+			want, err := os.ReadFile(files[0])
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -69,10 +69,12 @@ func TestJSONFieldNamesMatchStoredTags(t *testing.T) {
 
 func TestEveryStoredNameIsPinned(t *testing.T) {
 	t.Parallel()
-	var pinned any
-	data, err := os.ReadFile("../../tests/compat/v0.1/postgres.json")
-	if err != nil || json.Unmarshal(data, &pinned) != nil {
-		t.Fatalf("failed to load the v0.1 record: %v", err)
+	pinned := map[string]any{}
+	for _, dir := range []string{"additions", "v0.1"} { // The second overwrites the members that both have.
+		data, err := os.ReadFile("../../tests/compat/" + dir + "/postgres.json")
+		if err != nil || json.Unmarshal(data, &pinned) != nil {
+			t.Fatalf("failed to load the record in %s: %v", dir, err)
+		}
 	}
 	for path := range fieldtest.RecordPerField(t) {
 		if !hasMember(pinned, path) {

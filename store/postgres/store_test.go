@@ -70,7 +70,14 @@ func TestCheckExplainsHowToFixMisconfiguration(t *testing.T) {
 // Stored field names come from struct tags. If this test fails after you rename a field, restore the original tag.
 func TestStoredFormatIsReadableAndStable(t *testing.T) {
 	t.Parallel()
-	stored, err := os.ReadFile("../../tests/compat/v0.1/postgres.json")
+	for _, dir := range []string{"v0.1", "additions"} {
+		t.Run(dir, func(t *testing.T) { checkPinnedRecord(t, "../../tests/compat/"+dir+"/postgres.json") })
+	}
+}
+
+func checkPinnedRecord(t *testing.T, file string) {
+	t.Helper()
+	stored, err := os.ReadFile(file)
 	wantErr(t, err, nil)
 	b := newFixture(t)
 	b.put(t, store.Record{Key: key, State: store.StateRetryable})

@@ -23,7 +23,7 @@ func HasRemovableData(rec store.Record) bool {
 		return false
 	}
 	hasResult := rec.Result != nil && rec.Result.Omitted != store.OmittedArchived
-	return hasResult || len(rec.Labels) > 0 || hasRemovableIDs(rec) || hasRemovableReasons(rec)
+	return hasResult || len(rec.Labels) > 0 || len(rec.History) > 0 || hasRemovableIDs(rec) || hasRemovableReasons(rec)
 }
 
 // hasRemovableIDs reports whether rec has provider ids that can be removed. A partially completed record must keep
@@ -40,8 +40,8 @@ func hasRemovableReasons(rec store.Record) bool {
 	return rec.State == store.StateCompleted && slices.ContainsFunc(rec.Steps, hasReason)
 }
 
-// RemoveUnneededData rewrites the record without its result, its labels, and any unneeded provider ids and decline
-// reasons. It keeps the steps so that they can still be compared with a provider's statement. done is false if
+// RemoveUnneededData rewrites the record without its result, labels and history, and any unneeded provider ids and
+// decline reasons. It keeps the steps so that they can still be compared with a provider's statement. done is false if
 // [HasRemovableData] is false or the record has changed.
 func RemoveUnneededData(ctx context.Context, s store.Store, rec store.Record) (done bool, err error) {
 	if !HasRemovableData(rec) {
@@ -50,6 +50,7 @@ func RemoveUnneededData(ctx context.Context, s store.Store, rec store.Record) (d
 	next := rec.Clone()
 	next.Revision = rand.Text()
 	next.Labels = nil
+	next.History = nil
 	next.Outbox.Count = 0
 	// Mark the result as archived even if there was none, so that later exports skip the record.
 	next.Result = &store.Result{Omitted: store.OmittedArchived}
