@@ -7,10 +7,8 @@ func (r *recordDelivery) DeadLetterOrigin() string {
 	if r.forwarded == nil || r.forwarded.Reason == "" || r.part.isRetryTopic {
 		return ""
 	}
-	// Only a retry has a due time. The worker may be draining a former or mirrored retry topic through MoreTopics.
-	if !r.forwarded.dueAt.IsZero() && r.forwarded.group == r.part.source.cfg.Group {
-		return ""
-	}
+	// That includes a retry in a former Retry topic. Any producer of an ordinary topic could forge its headers, so it
+	// would have to run under the wrong topic, which may select the route, the tenant or the key.
 	if topic := topicOfLocation(r.forwarded.source); topic != r.part.topic {
 		return topic
 	}

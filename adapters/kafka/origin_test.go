@@ -15,7 +15,7 @@ func otherTopicsDeadLetterNeverRuns(t *testing.T, x *fixture) {
 	for id, c := range map[string]struct{ source, reason string }{
 		"foreign":     {"refunds/0/7", deadletter.Exhausted},
 		"copied back": {x.kafka.Topic + "/0/7", deadletter.Exhausted},
-		"own retry":   {"refunds/0/7", deadletter.Exhausted}, // from a former retry topic
+		"own retry":   {"refunds/0/7", deadletter.Exhausted}, // in a former retry topic
 		"redriven":    {"old-name/0/7", ""},
 	} {
 		r := job(id, id, 0)
@@ -32,10 +32,13 @@ func otherTopicsDeadLetterNeverRuns(t *testing.T, x *fixture) {
 	}
 	x.start()
 	x.await("the records are settled", time.Minute, func() bool { return x.committed()[0] == 4 })
-	x.wantRanOnce(3)
+	x.wantRanOnce(2)
 	dead := x.dead()
-	if len(dead) != 1 || string(dead[0].Key) != "foreign" {
-		t.Fatalf("got %d dead letters, want only the other topic's", len(dead))
+	basetest.WantEqual(t, "dead letters", len(dead), 2)
+	for _, r := range dead {
+		if key := string(r.Key); key != "foreign" && key != "own retry" {
+			t.Errorf("got the dead letter %q, want only those of the other topic", key)
+		}
+		basetest.WantEqual(t, "the reason", header(r, deadletter.AttributeReason), deadletter.OtherQueue)
 	}
-	basetest.WantEqual(t, "the reason", header(dead[0], deadletter.AttributeReason), deadletter.OtherQueue)
 }

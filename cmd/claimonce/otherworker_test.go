@@ -142,14 +142,13 @@ func TestDoctorReportsAWorkerThatWouldReadADeadLetterQueue(t *testing.T) {
 	})
 }
 
-func TestDoctorTellsAnotherTopicsDeadLetterFromARetry(t *testing.T) {
-	for header, want := range map[string]int{"Trace": exitFailed, deadletter.AttributeDueAt: 0} {
+func TestDoctorReportsADeadLetterOnlyIfItIsAnotherTopics(t *testing.T) {
+	for source, want := range map[string]int{"orders/0/7": exitFailed, "refunds/0/7": 0} {
 		withCLI(t, func(t *testing.T, h *harness) {
 			client, brokers := openTopics(h, "refunds", "refunds.dead")
 			record := &kgo.Record{Topic: "refunds", Value: []byte("1"), Headers: []kgo.RecordHeader{
 				{Key: deadletter.AttributeReason, Value: []byte(deadletter.Exhausted)},
-				{Key: deadletter.AttributeSource, Value: []byte("orders/0/7")},
-				{Key: header, Value: []byte("2000-01-01T00:00:00.000Z")},
+				{Key: deadletter.AttributeSource, Value: []byte(source)},
 			}}
 			basetest.Must(t, client.ProduceSync(t.Context(), record).FirstErr())
 			out := h.exec("doctor --sample "+onKafka+brokers, want)

@@ -119,8 +119,19 @@ func (op *Operation) countAttempt(ctx context.Context, r *RunResult) {
 	if eng.cfg.Recovery.Lookups == nil || r.Err != nil || r.HandlerErr != nil && saysNothingOfProvider(r.HandlerErr) {
 		return
 	}
-	t, p := eng.BurstTracker(op.key.Operation, claimed.Recovery.ReconcileGroup), eng.Pace()
-	attempt := rules.Attempt{Claimed: claimed, Ended: &r.Record, Unavailable: r.Unavailable}
+	attempt := rules.Attempt{
+		Claimed: claimed, Ended: &r.Record, Unavailable: r.Unavailable, SkippedProvider: op.skippedProvider.Load(),
+	}
+	group := claimed.Recovery.ReconcileGroup
+	eng.countInGroup(ctx, group, attempt)
+	// After a rename or a failover, the former group's other outcomes may be waiting for this probe.
+	if attempt.IsRetry() && op.previousGroup != group {
+		eng.countInGroup(ctx, op.previousGroup, attempt)
+	}
+}
+
+func (eng *Engine) countInGroup(ctx context.Context, group string, attempt rules.Attempt) {
+	t, p := eng.BurstTracker(attempt.Claimed.Key.Operation, group), eng.Pace()
 	if attempt.IsRetry() { // It may be a probe, in a burst that this process has not heard of.
 		eng.LoadBursts(ctx, t)
 	}
@@ -130,7 +141,7 @@ func (op *Operation) countAttempt(ctx context.Context, r *RunResult) {
 	changed := t.counters.Count(attempt, now, p)
 	t.unshared = t.unshared || changed
 	// A probe's result can't wait, because no further attempt may come to share it.
-	isUrgent := changed && attempt.IsRetry() && !r.Unavailable
+	isUrgent := changed && attempt.IsRetry() && !attempt.Unavailable
 	share := isUrgent || t.unshared && time.Since(t.sharedAt) >= p.Minutes(burstShareInterval)
 	if share {
 		t.sharedAt = time.Now()

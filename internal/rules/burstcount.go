@@ -36,8 +36,9 @@ type BurstCounter struct {
 	halvedAt, countedAt time.Time
 
 	counted    [2 * minBurstSize]store.Key // the latest payments with unknown outcomes, newest first
-	lastFailed bool
-	candidate  Control // the last call, if it succeeded right after a failure
+	answeredAt time.Time                   // the last call whose outcome was known
+	inARow     int                         // how many payments have had unknown outcomes since then
+	candidate  Control                     // the last call, if it succeeded right after a failure
 }
 
 // An Attempt is a finished run of a handler. Leave out crashes, shutdowns and panics, which say nothing about the
@@ -45,6 +46,8 @@ type BurstCounter struct {
 type Attempt struct {
 	Claimed, Ended *store.Record // the record at the start and at the end
 	Unavailable    bool          // the handler returned dedupe.Unavailable
+	// SkippedProvider is true if a step seems to have succeeded without a request, as for a refund of zero cents.
+	SkippedProvider bool
 }
 
 // IsRetry reports whether an earlier attempt's outcome was unknown.
@@ -105,7 +108,7 @@ func (c *BurstCounter) Learn(b Burst, p Pace) {
 	wasOpen := c.Burst.IsOpen()
 	c.Burst = c.Burst.Merge(b, p)
 	if wasOpen && !c.Burst.IsOpen() { // Otherwise the next isolated failure would revive the burst.
-		c.unknown, c.run = 0, 0
+		c.unknown, c.run, c.inARow = 0, 0, 0
 	}
 }
 
@@ -115,7 +118,7 @@ func (c *BurstCounter) countCall(now time.Time, p Pace) {
 		c.calls, c.unknown, c.halvedAt = c.calls/2, c.unknown/2, now
 	}
 	if c.unknown > 0 && now.Sub(c.countedAt) > p.Minutes(forgetAfter) {
-		c.unknown, c.run = 0, 0
+		c.unknown, c.run, c.inARow = 0, 0, 0
 	}
 	c.calls++
 }
@@ -128,12 +131,17 @@ func (c *BurstCounter) isBurst(now time.Time, p Pace) bool {
 // countUnknown counts each payment once, because one payment that keeps failing is no burst. It counts a payment again
 // after its hold has ended, so that the hold resumes if the evidence was misleading.
 func (c *BurstCounter) countUnknown(a Attempt, s store.Step, now time.Time, p Pace) (changed bool) {
-	released := c.Burst.Includes(a.Ended, p) && (!c.Burst.IsOpen() || a.wasVoided())
 	isSameStep := func(o store.Step) bool { return o.Name == s.Name }
 	isRepeat := a.IsRetry() && slices.ContainsFunc(a.Claimed.Steps, isSameStep)
 	// A quiet queue spreads its first attempts so thinly over the processes that each must count the others' too.
-	isNewHere := !c.Burst.IsOpen() && !slices.Contains(c.counted[:], a.Ended.Key)
-	if isRepeat && !released && !isNewHere {
+	isNewHere := !slices.Contains(c.counted[:], a.Ended.Key)
+	// A few ordered groups never make enough calls for a burst. But if a retry fails, and since its first attempt this
+	// process has seen other payments fail and none succeed, every further retry could pay again.
+	isStalled := func() bool { return isRepeat && c.inARow > 1 && c.answeredAt.Before(a.Claimed.CreatedAt) }
+
+	included := c.Burst.Includes(a.Ended, p)
+	isProbe := included && c.Burst.IsOpen() && !a.wasVoided()
+	if isRepeat && (isProbe || !included && !isNewHere && !isStalled()) {
 		return c.noteFailure(a, false, now, p)
 	}
 	copy(c.counted[1:], c.counted[:])
@@ -142,13 +150,16 @@ func (c *BurstCounter) countUnknown(a Attempt, s store.Step, now time.Time, p Pa
 	c.unknown++
 	c.run = min(c.run+runWeight, runThreshold)
 	c.countedAt = now
-	changed = c.noteFailure(a, c.isBurst(now, p), now, p)
+	if isNewHere || c.inARow == 0 {
+		c.inARow++
+	}
+	changed = c.noteFailure(a, c.isBurst(now, p) || isStalled(), now, p)
 	// A success between two failures almost certainly fell within the outage. Any other may have come just after it,
 	// and be followed by an ordinary, isolated failure.
 	if changed && c.candidate.Step != "" && !c.candidate.At.After(a.Claimed.Lease.ClaimedAt) {
 		c.Learn(Burst{During: []Control{c.candidate}}, p)
 	}
-	c.lastFailed, c.candidate = true, Control{}
+	c.candidate = Control{}
 	return changed
 }
 
@@ -176,8 +187,8 @@ func (c *BurstCounter) noteFailure(a Attempt, many bool, now time.Time, p Pace) 
 func (c *BurstCounter) countAnswer(a Attempt, s store.Step, now time.Time, p Pace) (changed bool) {
 	c.countCall(now, p)
 	c.run = max(c.run-1, 0)
-	followsFailure := c.lastFailed
-	c.lastFailed, c.candidate = false, Control{}
+	followsFailure := c.inARow > 0
+	c.answeredAt, c.inARow, c.candidate = now, 0, Control{}
 	if !c.Burst.IsOpen() || s.State != store.StepCompleted {
 		return false
 	}
@@ -186,7 +197,7 @@ func (c *BurstCounter) countAnswer(a Attempt, s store.Step, now time.Time, p Pac
 		Key: a.Ended.Key, Step: s.Name, At: a.Claimed.Lease.ClaimedAt,
 		IsRetry: slices.ContainsFunc(a.Claimed.Steps, wasUnknown),
 	}
-	if followsFailure && !control.IsRetry {
+	if followsFailure && !control.IsRetry && !a.SkippedProvider {
 		c.candidate = control
 	}
 	news, changed := c.Burst.newsOf(control, a.Claimed, p)

@@ -24,7 +24,8 @@ type countedProcess struct {
 //	.  a success                          x  an unknown outcome    f  the same in the step "fee"
 //	R  a payment from noon now succeeds   r  it is unknown again   u  Unavailable
 //	n  it is unknown in a new step        U  it finds the provider unavailable
-//	s  the first payment is unknown again
+//	s  the first payment is unknown again z  a success that owed nothing
+//	o  a payment of two minutes ago is unknown again
 //	-  no attempt, but three minutes pass
 func (p *countedProcess) play(script string) rules.Burst {
 	if p.counters == nil {
@@ -47,9 +48,13 @@ func (p *countedProcess) play(script string) rules.Burst {
 			claimed.CreatedAt, claimed.UnknownEffect = noon, store.UnknownEffectOpen
 			claimed.Steps = []store.Step{{Name: "pay/1", State: store.StepUnknown}}
 		}
+		if c == 'o' {
+			claimed.CreatedAt, claimed.UnknownEffect, c = p.now.Add(-2*time.Minute), store.UnknownEffectOpen, 'r'
+			claimed.Steps = []store.Step{{Name: "pay/1", State: store.StepUnknown}}
+		}
 		ended := claimed
 		switch c {
-		case '.', 'R':
+		case '.', 'R', 'z':
 			ended.State, ended.Steps = store.StateCompleted, []store.Step{{Name: "pay/1", State: store.StepCompleted}}
 		case 'x', 'r':
 			ended.State, ended.Steps = store.StateUnknown, []store.Step{{Name: "pay/1", State: store.StepUnknown}}
@@ -59,6 +64,7 @@ func (p *countedProcess) play(script string) rules.Burst {
 			ended.State, ended.Steps = store.StateUnknown, []store.Step{{Name: "fee", State: store.StepUnknown}}
 		}
 		attempt := rules.Attempt{Claimed: &claimed, Ended: &ended, Unavailable: c == 'u' || c == 'U'}
+		attempt.SkippedProvider = c == 'z'
 		p.counters.Count(attempt, p.now, pace)
 	}
 	return p.counters.Of("pay").Burst
@@ -86,11 +92,39 @@ func TestBurstNeedsFivePaymentsAndATenthOfTheCallsOrARun(t *testing.T) {
 	}
 }
 
+func TestFailedRetryIsABurstIfAnotherPaymentFailedAndNothingSucceededSinceItBegan(t *testing.T) {
+	t.Parallel()
+	for script, want := range map[string]bool{
+		"xx-s":              true, // Two ordered groups make no other calls.
+		".-x-o":             true, // The first attempt was in another process.
+		"x-s-s":             false,
+		"xx.-s":             false,
+		".xo":               false, // Two failures in a row are common among thousands of calls.
+		"x-----------o-o-s": true,
+		"x-----------o":     false,
+	} {
+		if got := new(countedProcess).play(script).IsOpen(); got != want {
+			t.Errorf("%s: got a burst: %v, want %v", script, got, want)
+		}
+	}
+}
+
+// A burst stays open if the lookups find all of its payments, because no probe is needed.
+func TestEarlierOpenBurstDoesNotHideTheRetriesOfOtherProcesses(t *testing.T) {
+	t.Parallel()
+	p := new(countedProcess)
+	p.play("xxxxx." + strings.Repeat("-", 20))
+	if b := p.play(strings.Repeat(".o", 5)); !b.Last.Equal(p.now) {
+		t.Errorf("got a burst that ended at %v, want a new one at %v", b.Last, p.now)
+	}
+}
+
 func TestControlsAreTheSuccessesAroundTheEndOfTheBurst(t *testing.T) {
 	t.Parallel()
 	for script, want := range map[string]string{
 		"xxxxx....":      "[] [6 7 8] []",
 		"xxxxx.x.x..x.":  "[6 8] [13] []", // 10 and 11 may have come after the outage.
+		"xxxxxzxzx":      "[] [] []",      // No lookup can find them.
 		"xxxxxR":         "[] [] []",      // The burst is not over, so this may be a healthy bank's retry.
 		"xxxxx.-R":       "[] [6] [7]",
 		"xxxxxf.":        "[] [7] []",

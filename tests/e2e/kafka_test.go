@@ -282,9 +282,11 @@ func TestReconcileWithoutRunFindsTheRecordsOfItsCluster(t *testing.T) {
 		elapse(15 * time.Minute)
 
 		h.Source = k.sourceFor([]string{"work"})
-		basetest.Must(t, h.NewConsumer().Reconcile(t.Context()))
+		c := h.NewConsumer()
+		basetest.Must(t, c.Reconcile(t.Context()))
 		basetest.Must(t, h.Source.Close(t.Context()))
 		basetest.WantEqual(t, "lookups", b.lookupCount("paid"), 1)
+		basetest.Must(t, c.Reconcile(t.Context())) // Once the cluster is known, lookups don't need the broker.
 	})
 }
 
