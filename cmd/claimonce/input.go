@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 
 	"golang.org/x/text/encoding/unicode"
@@ -56,9 +57,6 @@ func readSmallFile(path string) (text []byte, _ error) {
 		text, err = io.ReadAll(decodeText(r))
 		return err
 	})
-	if errors.Is(err, errTooLarge) {
-		err = fmt.Errorf("%s: %w", path, err)
-	}
 	return text, err
 }
 
@@ -69,7 +67,7 @@ func readLimitedFile(path string, limit int64, read func(io.Reader) error) error
 	}
 	info, err := file.Stat()
 	if err == nil && info.Size() > limit {
-		err = tooLargeError(limit)
+		err = &fs.PathError{Op: "open", Path: path, Err: tooLargeError(limit)}
 	}
 	if err == nil {
 		err = read(&sizeLimiter{r: file, limit: limit}) // A pipe has no size.
