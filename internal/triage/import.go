@@ -28,8 +28,16 @@ type ImportPlan struct {
 	// worker, with [ActionTerminate] if AsTerminated is set and with [ActionResolve] otherwise. The list includes
 	// failed records, because they tell the requester that it is safe to order again, and terminated records whose last
 	// request may still take effect.
-	Unresolved []store.Record
+	Unresolved []UnresolvedRecord
 	Unreadable []SkippedRecord // records that are corrupt or were written by a newer version
+}
+
+// An UnresolvedRecord holds what an operator needs to decide a record. Whole records would take a gigabyte for a list
+// of 200,000 keys.
+type UnresolvedRecord struct {
+	Key      dedupe.Key
+	State    dedupe.State
+	Revision string // see [Client.OperatorVisibleRevision]
 }
 
 // PlanImport previews an import by reading the record of each key. It writes nothing and ignores repeated keys. A
@@ -133,11 +141,11 @@ func (c *Client) classifyKeyAfterImport(
 	return class, loadErr
 }
 
-// An importKeyClassification is the import status of one key. Only unresolved records are kept in memory, because an
-// import may have millions of keys.
+// An importKeyClassification is the import status of one key. It is small, because an import may have millions of
+// keys.
 type importKeyClassification struct {
 	status     importKeyStatus
-	unresolved *store.Record
+	unresolved *UnresolvedRecord // set for keyIsUnresolved and keyIsTerminated
 }
 
 type importKeyStatus uint8
@@ -146,6 +154,7 @@ const (
 	keyNotHandled importKeyStatus = iota
 	keyIsNew
 	keyIsCompleted
+	keyIsTerminated // and its last request can no longer take effect
 	keyIsUnresolved
 	keyIsUnreadable
 )
@@ -164,7 +173,13 @@ func (c *Client) classifyKeyForImport(ctx context.Context, key dedupe.Key) (impo
 	case rec.State == store.StateCompleted:
 		return importKeyClassification{status: keyIsCompleted}, nil
 	}
-	return importKeyClassification{status: keyIsUnresolved, unresolved: &rec}, nil
+	class := importKeyClassification{
+		status: keyIsUnresolved, unresolved: &UnresolvedRecord{key, c.StateOf(rec), c.OperatorVisibleRevision(rec)},
+	}
+	if rec.State == store.StateTerminated && !rules.IsTerminatedEarly(&rec) {
+		class.status = keyIsTerminated
+	}
+	return class, nil
 }
 
 // withClassifiedKeys returns a copy of p with each key added to the group that matches its classification.
@@ -177,8 +192,8 @@ func (p ImportPlan) withClassifiedKeys(keys []dedupe.Key, classes []importKeyCla
 			p.NewKeys = append(p.NewKeys, keys[i])
 		case keyIsCompleted:
 			p.Completed++
-		case keyIsUnresolved:
-			if p.AsTerminated && c.unresolved.State == store.StateTerminated && !rules.IsTerminatedEarly(c.unresolved) {
+		case keyIsTerminated, keyIsUnresolved:
+			if p.AsTerminated && c.status == keyIsTerminated {
 				p.Terminated++
 			} else {
 				p.Unresolved = append(p.Unresolved, *c.unresolved)

@@ -67,7 +67,7 @@ func TestImportLeavesExistingRecordsForOperatorToResolve(t *testing.T) {
 		if !slices.Equal(result.NewKeys, keys[:2]) || len(result.Unresolved) != 1 || result.Completed != 0 {
 			t.Fatalf("%s: got %+v, want two new keys and one unresolved record", rec.State, result)
 		}
-		must(d.Decide(t.Context(), result.Unresolved[0],
+		must(d.Decide(t.Context(), must(engine.FromClient(d.Dedupe).Load(t.Context(), result.Unresolved[0].Key)),
 			triage.Decision{Action: triage.ActionResolve, By: ann, Revision: rec.Revision, SkipSteps: true}))
 		again := must(importAll(t.Context(), d, keys...))
 		if again.Completed != 3 || len(again.NewKeys)+len(again.Unresolved) > 0 || deliver(t.Context(), d, key, nil) {
@@ -225,7 +225,7 @@ func TestImportAsTerminatedAddsNewKeysAndReportsFailedRecords(t *testing.T) {
 	lost := lostKeys(1)[0]
 	importFailed(t.Context(), d, lost)
 	again := importFailed(t.Context(), d, lost, key)
-	if again.Terminated != 1 || len(again.NewKeys) > 0 || !slices.Equal(ids(again.Unresolved), []string{key.ID}) {
+	if again.Terminated != 1 || len(again.NewKeys) > 0 || len(again.Unresolved) != 1 || again.Unresolved[0].Key != key {
 		t.Errorf("got %+v, want one terminated key and the failed record reported as unresolved", again)
 	}
 }
