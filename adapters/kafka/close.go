@@ -128,7 +128,7 @@ func (s *Source) leaveGroup(ctx context.Context, client *kgo.Client) {
 	m := kmsg.NewLeaveGroupRequestMember()
 	m.MemberID = req.MemberID
 	req.Members = append(req.Members, m)
-	_, _ = req.RequestWith(ctx, s.producer.client) // On failure, the member is removed when its session expires.
+	_, _ = req.RequestWith(ctx, s.producer.client()) // On failure, the member is removed when its session expires.
 }
 
 // runWithTimeout runs f and reports whether it returned within timeout. If not, f keeps running in the background.

@@ -108,7 +108,7 @@ func (s *Source) validateOffsetEpoch(
 	}
 	var req kadm.OffsetForLeaderEpochRequest
 	req.Add(p.topic, p.partition, pos.Epoch)
-	ends, err := kadm.NewClient(s.producer.client).OffsetForLeaderEpoch(ctx, req)
+	ends, err := kadm.NewClient(s.producer.client()).OffsetForLeaderEpoch(ctx, req)
 	end, found := ends[p.topic][p.partition]
 	if err != nil || !found || end.Err != nil {
 		return pos, false

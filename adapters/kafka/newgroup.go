@@ -21,10 +21,10 @@ import (
 
 // checkGroupHasOffsets rejects a group that would run records that another group has read.
 func (s *Source) checkGroupHasOffsets(ctx context.Context) error {
-	topics, err := kafkatopic.TopicsWithoutOffsets(ctx, s.producer.client, s.cfg.Group, s.topics)
+	topics, err := kafkatopic.TopicsWithoutOffsets(ctx, s.producer.client(), s.cfg.Group, s.topics)
 	var replays []kafkatopic.Replay
 	if err == nil {
-		replays, err = kafkatopic.FindReplays(ctx, s.producer.client, s.cfg.Group, topics)
+		replays, err = kafkatopic.FindReplays(ctx, s.producer.client(), s.cfg.Group, topics)
 	}
 	var errs []error
 	for _, r := range replays {

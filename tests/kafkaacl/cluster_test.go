@@ -42,13 +42,8 @@ func newCluster(t *testing.T) *cluster {
 	t.Cleanup(admin.Close)
 	name := "refunds-" + rand.Text()[:8]
 	c := &cluster{t, admin, name, name + ".dead", name + ".retry", name + "-workers"}
-	for _, user := range []string{"worker", "viewer"} {
-		altered, err := admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{
-			{User: user, Mechanism: kadm.ScramSha512, Iterations: 4096, Password: password},
-		})
-		basetest.Must(t, err)
-		basetest.Must(t, altered.Error())
-	}
+	c.addUser("worker")
+	c.addUser("viewer")
 	c.grantDocumentedACLs()
 
 	// A broker applies changes in order, so once the topics are visible, the users and their ACLs are too.
@@ -64,6 +59,14 @@ func newCluster(t *testing.T) *cluster {
 		return admin.FindGroupCoordinators(t.Context(), c.group).Ok()
 	})
 	return c
+}
+
+func (c *cluster) addUser(name string) {
+	altered, err := c.admin.AlterUserSCRAMs(c.t.Context(), nil, []kadm.UpsertSCRAM{
+		{User: name, Mechanism: kadm.ScramSha512, Iterations: 4096, Password: password},
+	})
+	basetest.Must(c.t, err)
+	basetest.Must(c.t, altered.Error())
 }
 
 func (c *cluster) grantDocumentedACLs() {
@@ -110,17 +113,20 @@ func (c *cluster) grant(user, operation, resource string) {
 func tlsFile(name string) string { return filepath.Join(os.Getenv("CLAIMONCE_KAFKA_TLS_DIR"), name) }
 
 func (c *cluster) workerConfig() kafka.Config {
+	return kafka.Config{
+		Brokers: []string{os.Getenv("CLAIMONCE_KAFKA_SCRAM_BROKERS")},
+		Group:   c.group, DeadLetter: c.deadLetters, Retry: c.retries, Options: c.loginOptions("worker"),
+	}
+}
+
+func (c *cluster) loginOptions(user string) []kgo.Opt {
 	ca, err := os.ReadFile(tlsFile("ca.pem"))
 	basetest.Must(c.t, err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca)
-	return kafka.Config{
-		Brokers: []string{os.Getenv("CLAIMONCE_KAFKA_SCRAM_BROKERS")},
-		Group:   c.group, DeadLetter: c.deadLetters, Retry: c.retries,
-		Options: []kgo.Opt{
-			kgo.DialTLSConfig(&tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots}),
-			kgo.SASL(scram.Auth{User: "worker", Pass: password}.AsSha512Mechanism()),
-		},
+	return []kgo.Opt{
+		kgo.DialTLSConfig(&tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots}),
+		kgo.SASL(scram.Auth{User: user, Pass: password}.AsSha512Mechanism()),
 	}
 }
 
