@@ -36,10 +36,10 @@
 //
 // # Old records
 //
-// By default, idempotency keys are remembered for one day longer than the topic's retention.ms, and for at least 29
-// days, so completed work is skipped even if you reset the group's offsets. A topic with compaction or unlimited
-// retention can keep records longer than any such dedupe window, so consuming one requires the consumer's
-// AcceptShortWindow setting.
+// A topic can keep a record for its retention.ms plus its segment.ms. By default, idempotency keys are remembered for
+// one day longer than that, and for at least 29 days, so completed work is skipped even if you reset the group's
+// offsets. A topic with compaction or unlimited retention can keep records longer than any such dedupe window, so
+// consuming one requires the consumer's AcceptShortWindow setting.
 //
 // A message whose key is not in the store is dead-lettered if its age exceeds either the dedupe window or 29 days. The
 // age is taken from the Operation-Created-At header if present, and otherwise from the record's timestamp, which the

@@ -40,8 +40,8 @@ func TestRetentionIsKnownWithoutADeadLetterTopic(t *testing.T) {
 		cfg.Topic, cfg.DeadLetter = "kept", "none"
 		s := cfg.source()
 		defer func() { _ = s.Close(t.Context()) }()
-		if got, err := s.Describe().MaxRedeliveryAge(t.Context()); got != time.Hour || err != nil {
-			t.Errorf("got %v, %v, want an hour", got, err)
+		if got, err := s.Describe().MaxRedeliveryAge(t.Context()); got != time.Hour+week || err != nil {
+			t.Errorf("got %v, %v, want an hour and a week", got, err)
 		}
 	})
 }
@@ -49,7 +49,6 @@ func TestRetentionIsKnownWithoutADeadLetterTopic(t *testing.T) {
 // The default window follows the topic's retention, but old records keep the window that they were written with.
 func TestReplayAfterRetentionIncreaseDoesNotRerunOperations(t *testing.T) {
 	t.Parallel()
-	const day = 24 * time.Hour
 	for name, c := range map[string]struct {
 		retention, replayAfter time.Duration
 		deadLetters            int
@@ -160,12 +159,14 @@ func TestWindowMustExceedTopicRetention(t *testing.T) {
 		window time.Duration
 		says   string // expected error text, or "" if the worker should start
 	}{
-		"longer":  {map[string]string{"retention.ms": "3600000"}, 2 * time.Hour, ""},
-		"default": {map[string]string{"retention.ms": "864000000"}, 0, ""}, // ten days
+		"longer":                    {map[string]string{"retention.ms": "3600000", "segment.ms": "600000"}, 2 * time.Hour, ""},
+		"all defaults":              {nil, 0, ""},
+		"shorter than the segments": {nil, 8 * day, "of 14 days + 2 × skew margin"},
+		"default":                   {map[string]string{"retention.ms": "864000000"}, 0, ""}, // ten days
 		"shorter": {
 			map[string]string{"retention.ms": "864000000"},
 			24 * time.Hour,
-			"must exceed the longest redelivery of 10 days",
+			"must exceed the longest redelivery of 17 days",
 		},
 		"unlimited": {map[string]string{"retention.ms": "-1"}, 0, "messages can be redelivered indefinitely"},
 		"compacted": {map[string]string{"cleanup.policy": "compact"}, 0, "messages can be redelivered indefinitely"},
@@ -206,16 +207,15 @@ func TestWindowMustExceedTopicRetention(t *testing.T) {
 
 func TestConfiguredRetentionDoesNotHideALongerOne(t *testing.T) {
 	t.Parallel()
-	const week = 7 * 24 * time.Hour
 	for name, c := range map[string]struct {
 		setting, value string
 		want           time.Duration
 	}{
 		"compacted": {"cleanup.policy", "compact", queue.Forever},
 		"unlimited": {"retention.ms", "-1", queue.Forever},
-		"longer":    {"retention.ms", "6048000000", 10 * week},
-		"shorter":   {"retention.ms", "3600000", week},
-		"denied":    {"retention.ms", "-1", week},
+		"longer":    {"retention.ms", "6048000000", 11 * week},
+		"shorter":   {"retention.ms", "3600000", 2 * week},
+		"denied":    {"retention.ms", "-1", 2 * week},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

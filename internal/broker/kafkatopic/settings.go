@@ -1,6 +1,7 @@
 package kafkatopic
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -15,10 +16,24 @@ import (
 
 // Settings describes a topic's retention and compaction.
 type Settings struct {
-	Reported      bool // whether the broker returned the settings, which requires DESCRIBE_CONFIGS
-	Compacted     bool
-	OnlyCompacted bool // compaction is the only cleanup policy, so Retention does not apply
-	Retention     time.Duration
+	Reported  bool // whether the broker returned the settings, which requires DESCRIBE_CONFIGS
+	Compacted bool
+	Retention time.Duration // retention.ms, or [queue.Forever] if the cleanup policy ignores it
+	Segment   time.Duration // segment.ms, or 0 if the broker does not report it
+}
+
+// defaultSegment is Kafka's default value of segment.ms.
+const defaultSegment = 7 * 24 * time.Hour
+
+// MaxRecordAge returns how long the topic can keep a record, or [queue.Forever]. Kafka deletes a segment only when its
+// newest record has expired, and that record can be segment.ms younger than the oldest one. See LogSegment.shouldRoll
+// in Apache Kafka.
+func (s Settings) MaxRecordAge() time.Duration {
+	segment := cmp.Or(s.Segment, defaultSegment)
+	if s.Compacted || s.Retention > queue.Forever-segment {
+		return queue.Forever
+	}
+	return s.Retention + segment
 }
 
 // minDeadLetterRetention is long enough for a dead letter to survive a weekend before an operator sees it.
@@ -26,7 +41,7 @@ const minDeadLetterRetention = 3 * 24 * time.Hour
 
 // IsShortForDeadLetters reports whether a dead letter could expire before anybody has looked at it.
 func (s Settings) IsShortForDeadLetters() bool {
-	return s.Retention > 0 && s.Retention < minDeadLetterRetention && !s.OnlyCompacted
+	return s.Retention > 0 && s.Retention < minDeadLetterRetention
 }
 
 // ReadSettings returns the settings of each topic. It avoids kadm, which returns no results at all if access to any one
@@ -57,6 +72,7 @@ func ReadSettings(ctx context.Context, client kmsg.Requestor, topics ...string) 
 
 func parseSettings(configs []kmsg.DescribeConfigsResponseResourceConfig) Settings {
 	s := Settings{Reported: true}
+	deletes := true
 	for _, c := range configs {
 		var value string
 		if c.Value != nil {
@@ -65,15 +81,23 @@ func parseSettings(configs []kmsg.DescribeConfigsResponseResourceConfig) Setting
 		switch c.Name {
 		case "cleanup.policy":
 			s.Compacted = strings.Contains(value, "compact")
-			s.OnlyCompacted = value == "compact"
+			// An empty policy keeps records forever. See CLEANUP_POLICY_DOC in Kafka 4.2's TopicConfig.java.
+			deletes = c.Value == nil || strings.Contains(strings.ToLower(value), "delete")
 		case "retention.ms":
-			s.Retention = parseRetention(value)
+			s.Retention = parseMillis(value)
+		case "segment.ms":
+			if value != "" {
+				s.Segment = parseMillis(value)
+			}
 		}
+	}
+	if !deletes {
+		s.Retention = queue.Forever
 	}
 	return s
 }
 
-func parseRetention(text string) time.Duration {
+func parseMillis(text string) time.Duration {
 	ms, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || ms < 0 || ms > int64(queue.Forever/time.Millisecond) {
 		return queue.Forever
