@@ -136,7 +136,7 @@ func errorAdvice(err error) string {
 		"MissingAuthenticationToken", "MissingAuthenticationTokenException", "IncompleteSignature", "OptInRequired":
 		return awsclient.RejectedCredentialsAdvice
 	case "ExpiredToken", "ExpiredTokenException":
-		return "the session has expired: sign in again"
+		return awsclient.ExpiredCredentialsAdvice
 	}
 	if isKMSKeyError(err) {
 		return "the queue's encryption key cannot be used: " +

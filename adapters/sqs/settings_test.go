@@ -161,7 +161,7 @@ func TestCheckDistinguishesMisconfigurationFromTransientErrors(t *testing.T) {
 		"UnrecognizedClientException":    "set AWS_ENDPOINT_URL; on AWS, check AWS_PROFILE",
 		"SignatureDoesNotMatch":          "AWS_PROFILE",
 		"InvalidAddress":                 "region",
-		"ExpiredTokenException":          "sign in again",
+		"ExpiredTokenException":          "could not refresh them",
 		"com.amazonaws.sqs#AccessDenied": "allow sqs:ReceiveMessage",
 		"InternalError":                  "",
 		"ThrottlingException":            "",

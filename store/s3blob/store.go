@@ -266,7 +266,9 @@ func withAdvice(err error) error {
 			store.ErrMisconfigured, err)
 	case "InvalidAccessKeyId":
 		return fmt.Errorf("%w: %s: %w", store.ErrMisconfigured, awsclient.RejectedCredentialsAdvice, err)
-	case "AccessDenied", "SignatureDoesNotMatch", "ExpiredToken":
+	case "ExpiredToken":
+		return fmt.Errorf("%w: %s: %w", store.ErrMisconfigured, awsclient.ExpiredCredentialsAdvice, err)
+	case "AccessDenied", "SignatureDoesNotMatch":
 		return fmt.Errorf("%w: the credentials are invalid "+
 			"or lack s3:PutObject, s3:GetObject or s3:ListBucket, "+
 			"or Config.Owner does not own the bucket; see docs/runbooks.md#s3-denies-access: %w",

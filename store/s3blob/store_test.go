@@ -159,18 +159,23 @@ func TestS3ErrorCodesMapToSentinelErrors(t *testing.T) {
 		"NoSuchBucket": {404, store.ErrMisconfigured}, "AccessDenied": {403, store.ErrMisconfigured},
 		"NoSuchKey":          {404, results.ErrNoBlob},
 		"InvalidAccessKeyId": {403, store.ErrMisconfigured}, "EntityTooLarge": {400, store.ErrTooLarge},
-		"InvalidObjectState": {403, store.ErrMisconfigured},
+		"InvalidObjectState": {403, store.ErrMisconfigured}, "ExpiredToken": {400, store.ErrMisconfigured},
 	} {
 		t.Run(code, func(t *testing.T) {
 			t.Parallel()
 			b, s := newTestStore(t, s3blob.Config{})
-			b.faults = append(b.faults, responds(c.status, code), responds(c.status, code))
+			for range 3 { // The SDK retries some codes.
+				b.faults = append(b.faults, responds(c.status, code))
+			}
 			_, err := s.Get(t.Context(), blob)
 			if !errors.Is(err, c.want) || errors.Is(err, results.ErrNoBlob) != (code == "NoSuchKey") {
 				t.Errorf("got %v, want %v", err, c.want)
 			}
 			if code == "InvalidAccessKeyId" && !strings.Contains(err.Error(), "set AWS_ENDPOINT_URL") {
 				t.Errorf("got %v, want advice for a local emulator", err)
+			}
+			if code == "ExpiredToken" && !strings.Contains(err.Error(), "could not refresh them") {
+				t.Errorf("got %v, want it to mention a failed refresh", err)
 			}
 		})
 	}
