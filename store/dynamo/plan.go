@@ -45,11 +45,13 @@ func (p *SetupPlan) Apply(ctx context.Context) (Report, error) { return p.store.
 func (p *SetupPlan) findMissingParts(ctx context.Context) error {
 	d, err := p.store.describe(ctx, regionItemID)
 	switch {
+	case errors.Is(err, errTableCreating):
+		return nil
 	case err != nil:
 		return err
 	case d.tableErr != nil:
 		return d.tableErr
-	case !d.canHoldRecords() || d.table.TableStatus == types.TableStatusCreating:
+	case !d.canHoldRecords():
 		return nil
 	}
 	if err := p.planActiveRegion(ctx, d.table); err != nil {

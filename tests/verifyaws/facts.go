@@ -62,6 +62,9 @@ func dynamoFacts() []awsFact {
 		{id: "A141", noCheckReason: "adding an index to a table takes minutes"},
 		{id: "A143", noCheckReason: "matters only if DescribeTable fails, and requires a different key schema"},
 		{id: "A144", name: "nil-value-in-transaction", check: checkTxNilValue},
+		{id: "A145", noCheckReason: "requires a KMS key, and a disabled key takes minutes to have an effect"},
+		{id: "A146", noCheckReason: "requires a KMS key or a second region, and can take over an hour"},
+		{id: "A147", name: "ttl-once-active", check: checkDescribeTTLOnceActive},
 	}
 	return wrapChecksToWaitForTable(list)
 }

@@ -105,6 +105,10 @@ func tableMutants() []mutant {
 			}),
 			[]string{"ttl-is-told"},
 		},
+		{
+			"TTL cannot be described on an active table", breaker{call: "DescribeTimeToLive", onResponse: invalid},
+			[]string{"ttl-once-active"},
+		},
 		{"an index contains extra items", onSuccess("Query", func(out object) {
 			out["Items"] = append(out["Items"].([]any), object{"id": object{"S": "other"}})
 		}), []string{"sparse-index", "keys-only"}},

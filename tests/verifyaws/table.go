@@ -17,6 +17,8 @@ type scratchTable struct {
 	name  string
 	ready chan struct{} // closed once the table is active or its creation has failed
 	err   error         // set before ready is closed
+
+	firstTTLErr error // the result of DescribeTimeToLive right after the table became active
 }
 
 const (
@@ -68,7 +70,9 @@ func (t *scratchTable) create(ctx context.Context, w *awsEnv) {
 	}
 	if err := eventually(ctx, tableTimeout, func() error { return t.checkActive(ctx, w) }); err != nil {
 		t.err = fmt.Errorf("the table did not become active: %w", err)
+		return
 	}
+	_, t.firstTTLErr = w.dynamo.DescribeTimeToLive(ctx, &dynamodb.DescribeTimeToLiveInput{TableName: &t.name})
 }
 
 func (t *scratchTable) checkActive(ctx context.Context, w *awsEnv) error {
@@ -227,6 +231,16 @@ func checkDescribeTTL(ctx context.Context, w *awsEnv) error {
 		return factDisprovedf("after TTL was enabled, DescribeTimeToLive returned %+v", d)
 	}
 	return nil
+}
+
+// checkDescribeTTLOnceActive verifies that DescribeTimeToLive works as soon as the table is active. A worker that has
+// waited for a new table would exit on either of the errors that the call returns before then.
+func checkDescribeTTLOnceActive(_ context.Context, w *awsEnv) error {
+	err := w.table.firstTTLErr
+	if code := errorCode(err); code == "ValidationException" || code == "ResourceNotFoundException" {
+		return factDisprovedf("DescribeTimeToLive failed with %s although the table was active", code)
+	}
+	return err
 }
 
 // checkExpiredItemReadable verifies that an expired item can still be read and replaced until TTL deletes it.

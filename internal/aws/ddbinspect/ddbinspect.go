@@ -23,14 +23,6 @@ const (
 	AuditSortKey      = "entry_at"
 )
 
-// StatusProblems reports a problem if the table's status does not allow reads and writes.
-func StatusProblems(t *types.TableDescription) []string {
-	if s := t.TableStatus; s != "" && s != types.TableStatusActive && s != types.TableStatusUpdating {
-		return []string{fmt.Sprintf("its status is %s: wait until it is ACTIVE", s)}
-	}
-	return nil
-}
-
 // SchemaProblems lists what is wrong with a table's status, and how its keys differ from schema.
 func SchemaProblems(
 	t *types.TableDescription, schema []types.KeySchemaElement, defs []types.AttributeDefinition,
@@ -90,7 +82,21 @@ func IsAccessDenied(err error) bool { return errorCode(err) == "AccessDeniedExce
 
 // IsInvalidRequest reports whether DynamoDB rejected a request as invalid, for example because its key does not match
 // the table's schema.
-func IsInvalidRequest(err error) bool { return errorCode(err) == "ValidationException" }
+func IsInvalidRequest(err error) bool {
+	return errorCode(err) == "ValidationException" && !IsKMSKeyUnusable(err)
+}
+
+// KMSKeyAdvice explains an error for which [IsKMSKeyUnusable] is true.
+const KMSKeyAdvice = "a table's KMS key cannot be used: enable the key, and allow these credentials kms:Decrypt on it"
+
+// IsKMSKeyUnusable reports whether a call failed because a table's KMS key is disabled, deleted or denied. DynamoDB has
+// no error code for that, so only the message distinguishes it from a malformed request or a missing permission on the
+// table. See A145 in tests/verifyaws/README.md.
+func IsKMSKeyUnusable(err error) bool {
+	apiErr, ok := errors.AsType[smithy.APIError](err)
+	return ok && (apiErr.ErrorCode() == "ValidationException" || IsAccessDenied(err)) &&
+		strings.HasPrefix(apiErr.ErrorMessage(), "KMS ")
+}
 
 // IsThrottled reports whether DynamoDB throttled a call that describes or changes a table.
 func IsThrottled(err error) bool {

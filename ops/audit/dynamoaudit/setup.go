@@ -45,9 +45,7 @@ func (t *Table) setup(ctx context.Context) (Report, error) {
 		return rep, fmt.Errorf("creating the table: %w", err)
 	}
 	rep.Created = err == nil
-	d, err := ddbinspect.WaitUntilActive(ctx, t.describe, func(d *types.TableDescription) bool {
-		return d.TableStatus == types.TableStatusActive
-	})
+	d, err := ddbinspect.WaitUntilActive(ctx, t.describe, ddbinspect.IsReady)
 	if err != nil {
 		return rep, err
 	}
@@ -107,7 +105,8 @@ func (t *Table) Check(ctx context.Context) error {
 		return t.wrapError("check", classifyError(err))
 	}
 	problems := checkTable(d)
-	if t.cfg.Retention != KeepForever {
+	// DescribeTimeToLive fails with a misleading error while a table is being created or deleted.
+	if t.cfg.Retention != KeepForever && len(ddbinspect.StatusProblems(d)) == 0 {
 		ttl, err := t.describeTTL(ctx)
 		switch {
 		case err == nil:

@@ -196,3 +196,14 @@ func TestNewReportsAllInvalidSettings(t *testing.T) {
 		t.Error("Setup with a nil client returned no error")
 	}
 }
+
+func TestUnusableKMSKeyIsNotBlamedOnTheSchema(t *testing.T) {
+	t.Parallel()
+	server := awstest.New()
+	table := newTable(t, clientOf(server), dynamoaudit.Config{})
+	server.Inject(awstest.FailBefore("", 400, "ValidationException").
+		WithErrorFields(map[string]any{"message": "KMS key disabled error: DisabledException"}))
+	if err := table.Check(t.Context()); err == nil || !strings.Contains(err.Error(), "KMS key cannot be used") {
+		t.Errorf("got %v, want advice on the key", err)
+	}
+}

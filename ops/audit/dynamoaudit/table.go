@@ -222,6 +222,9 @@ func classifyError(err error) error {
 	if !ok {
 		return err
 	}
+	if ddbinspect.IsKMSKeyUnusable(err) {
+		return fmt.Errorf("%w: %s: %w", dedupe.ErrMisconfigured, ddbinspect.KMSKeyAdvice, err)
+	}
 	switch apiErr.ErrorCode() {
 	case "ResourceNotFoundException":
 		return fmt.Errorf("%w: there is no such table; create it with Setup: %w", dedupe.ErrMisconfigured, err)
