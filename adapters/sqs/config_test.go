@@ -12,6 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -248,6 +249,11 @@ func TestRegionMismatchIsRejectedForEveryURLFormat(t *testing.T) {
 		"sqs-fips.us-east-2.amazonaws.com":           "us-east-2",
 		"sqs.eu-west-1.api.aws":                      "eu-west-1",
 		"vpce-1a2b.sqs.eu-west-1.vpce.amazonaws.com": "eu-west-1",
+		"sqs.eusc-de-east-1.amazonaws.eu":            "eusc-de-east-1",
+		"sqs.us-iso-east-1.c2s.ic.gov":               "us-iso-east-1",
+		"sqs.eu-west-1.amazonaws.com:443":            "eu-west-1",
+		"sqs.eu-west-1.emulator.test:4566":           "",
+		"queue.emulator.test/eu-west-1":              "",
 		"sqs.us-west-2.vpce.amazonaws.com":           "",
 		"sqs.eu-west-1.localhost.localstack.cloud":   "",
 		"emulator.eu-west-1.elb.amazonaws.com":       "",
@@ -258,5 +264,20 @@ func TestRegionMismatchIsRejectedForEveryURLFormat(t *testing.T) {
 		} else if err != nil {
 			t.Errorf("%s: got %v, want no error", host, err)
 		}
+	}
+}
+
+func TestAdoptRejectsAnotherAccountsQueueInEveryPartition(t *testing.T) {
+	t.Parallel()
+	for region, domain := range map[string]string{"eu-west-1": "amazonaws.com", "eusc-de-east-1": "amazonaws.eu"} {
+		client := sqs.New(sqs.Options{
+			Region: region, BaseEndpoint: new("http://sqs.invalid"), HTTPClient: awstest.New().Client(),
+		})
+		s, err := adapter.New(client, "https://sqs."+region+"."+domain+"/111111111111/refunds", adapter.Config{})
+		basetest.Must(t, err)
+		_, err = s.Adopt(t.Context(), "arn:aws:sqs:"+region+":222222222222:refunds", nil)
+		wantError(t, err, true, "the messages come from")
+		_, err = s.Adopt(t.Context(), "arn:aws:sqs:"+region+":111111111111:refunds", nil)
+		basetest.Must(t, errors.Join(err, s.Close(t.Context())))
 	}
 }

@@ -126,10 +126,10 @@ func checkQueueURLFromARN(ctx context.Context, w *awsEnv) error {
 	if err != nil {
 		return err
 	}
-	if url != q.url || !strings.HasSuffix(url, "/"+q.name) {
+	if url != q.url || !strings.HasSuffix(url, "/"+parts[4]+"/"+q.name) {
 		return factDisprovedf("the URL of %s is %q, but CreateQueue returned %q", attrs["QueueArn"], url, q.url)
 	}
-	if host := "https://sqs." + region + ".amazonaws.com"; w.aws && !strings.HasPrefix(url, host) {
+	if host := "https://sqs." + region + "."; w.aws && !strings.HasPrefix(url, host) {
 		return factDisprovedf("the URL %q does not begin with %s", url, host)
 	}
 	other, err := w.newQueue(ctx)
