@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+
 	"github.com/claimonce/claimonce/adapters/onlambda"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
@@ -34,6 +36,21 @@ func TestInvocationDeadlineDoesNotCauseUnknownOutcomes(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestHandlerMayUseAFunctionTimeoutOfOver15Minutes(t *testing.T) {
+	t.Parallel()
+	inBubble(t, "refunds", func(t *testing.T, h *harness) {
+		must(h.client.SetQueueAttributes(t.Context(), &awssqs.SetQueueAttributesInput{
+			QueueUrl: &h.url, Attributes: map[string]string{"VisibilityTimeout": "10800"},
+		}))
+		h.after = takes(20 * time.Minute)
+		h.send("r1")
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
+		defer cancel()
+		basetest.Must(t, h.process()(ctx, json.RawMessage(h.event(h.receive(1)))))
+		basetest.WantEqual(t, "the state", h.state("r1"), store.StateCompleted)
+	})
 }
 
 // Even if all handlers so far were fast, the next one may be slow.
