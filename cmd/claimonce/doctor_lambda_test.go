@@ -51,6 +51,9 @@ func TestDoctorReportsEachLambdaMisconfiguration(t *testing.T) {
 		"no mapping":           {mappings: other + `,"State":"Disabled"}`, want: "no event source", wrong: true},
 		"a second queue":       {mappings: ours + "}," + other + "}", want: "also gets events from", wrong: true},
 		"no function":          {function: "refnuds", want: "check its name and region", wrong: true},
+		"an encrypted filter": {
+			mappings: ours + `,"UUID":"m-1","KMSKeyArn":"key"}`, want: "get-event-source-mapping --uuid m-1",
+		},
 		"a filter": {
 			mappings: ours + `,"FilterCriteria":{"Filters":[{"Pattern":"{}"}]}}`, want: "has a filter",
 		},

@@ -106,6 +106,11 @@ func (c *checker) checkEventSourceMapping(m types.EventSourceMappingConfiguratio
 	c.addWarningFindingIf(m.FilterCriteria != nil && len(m.FilterCriteria.Filters) > 0,
 		"the mapping has a filter: Lambda deletes non-matching messages without dead-lettering them",
 		"check that it matches every message that must run")
+	// ListEventSourceMappings omits an encrypted filter. See FilterCriteria in [types.EventSourceMappingConfiguration].
+	c.addWarningFindingIf(m.FilterCriteria == nil && aws.ToString(m.KMSKeyArn) != "",
+		"the mapping may have an encrypted filter: Lambda deletes non-matching messages without dead-lettering them",
+		"read it with aws lambda get-event-source-mapping --uuid "+aws.ToString(m.UUID)+
+			", and check that it matches every message that must run")
 	c.addWarningFindingIf(!slices.Contains(m.FunctionResponseTypes, types.FunctionResponseTypeReportBatchItemFailures),
 		"the mapping lacks ReportBatchItemFailures: no message is lost, but each retry makes Lambda poll less",
 		"add ReportBatchItemFailures to its FunctionResponseTypes")
