@@ -159,10 +159,10 @@ func TestWindowMustExceedTopicRetention(t *testing.T) {
 		window time.Duration
 		says   string // expected error text, or "" if the worker should start
 	}{
-		"longer":                    {map[string]string{"retention.ms": "3600000", "segment.ms": "600000"}, 2 * time.Hour, ""},
-		"all defaults":              {nil, 0, ""},
-		"shorter than the segments": {nil, 8 * day, "of 14 days + 2 × skew margin"},
-		"default":                   {map[string]string{"retention.ms": "864000000"}, 0, ""}, // ten days
+		"longer":       {map[string]string{"retention.ms": "3600000", "segment.ms": "600000"}, 2 * time.Hour, ""},
+		"all defaults": {nil, 0, ""},
+		"eight days":   {nil, 8 * day, "of 14 days + 2 × skew margin"},
+		"default":      {map[string]string{"retention.ms": "864000000"}, 0, ""}, // ten days
 		"shorter": {
 			map[string]string{"retention.ms": "864000000"},
 			24 * time.Hour,

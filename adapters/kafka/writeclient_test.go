@@ -79,7 +79,7 @@ func TestClosedSenderDoesNotReplaceARefusedClient(t *testing.T) {
 		batch := outboxBatch(outboxMessage("a", "", 0))
 		wantProducerIDRefused(t, x.Send(t.Context(), batch))
 		grant()
-		basetest.Must(t, x.Sender.Close(t.Context()))
+		basetest.Must(t, x.Close(t.Context()))
 		time.Sleep(time.Minute)
 		if err := x.Send(t.Context(), batch); err == nil {
 			t.Error("got no error from a closed sender")

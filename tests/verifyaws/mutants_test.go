@@ -106,7 +106,8 @@ func tableMutants() []mutant {
 			[]string{"ttl-is-told"},
 		},
 		{
-			"TTL cannot be described on an active table", breaker{call: "DescribeTimeToLive", onResponse: invalid},
+			"TTL cannot be described on an active table",
+			breaker{call: "DescribeTimeToLive", onResponse: invalid},
 			[]string{"ttl-once-active"},
 		},
 		{"an index contains extra items", onSuccess("Query", func(out object) {

@@ -22,16 +22,15 @@ func IsReady(t *types.TableDescription) bool {
 // StatusWarning describes a status that needs an operator but can last for hours on a table that works, so that only a
 // read can tell whether the table is usable. It returns "" for any other status.
 func StatusWarning(t *types.TableDescription) string {
-	switch t.TableStatus {
-	case types.TableStatusInaccessibleEncryptionCredentials:
+	if t.TableStatus == types.TableStatusInaccessibleEncryptionCredentials {
 		// This status was seen for 57 minutes after the key was enabled again. See A146 in tests/verifyaws/README.md.
 		return fmt.Sprintf("its status is %s: unless you have just restored access to its KMS key, do so now, "+
 			"or DynamoDB will archive the table", t.TableStatus)
-	case types.TableStatusReplicationNotAuthorized:
+	}
+	if t.TableStatus == types.TableStatusReplicationNotAuthorized {
 		// https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/globaltables-security.html
 		return fmt.Sprintf("its status is %s, so its replicas are falling behind: don't fail over, and restore the "+
 			"permissions of DynamoDB's replication role within 20 hours", t.TableStatus)
-	default:
-		return ""
 	}
+	return ""
 }
