@@ -69,7 +69,7 @@ func erasesEveryCopy(h *harness, dump func() string) {
 	_, _ = h.paySeller(client, "other", "Schmidt", nil)
 	before := h.wantState(keyOf("paid"), store.StateCompleted)
 	wantTexts(t, h.exec(eraseErika, exitOK), "2 to erase", "Nothing was changed")
-	wantTexts(t, dump(), "paid "+erika, "Dear "+erika, erika+" has no account")
+	wantTexts(t, dump(), "paid "+erika, "Dear "+erika, "busy, "+erika, erika+" has no account")
 
 	wantTexts(t, h.exec(eraseErika+" --yes", exitOK), "erased: 2", "dead letters", "audit entries")
 	if all := dump(); strings.Contains(all, erika) {
@@ -89,6 +89,7 @@ func erasesEveryCopy(h *harness, dump func() string) {
 		t.Errorf("got %v for a duplicate of a decline, want ErrFailed", err)
 	}
 	wantTexts(t, h.exec("inspect paid -o refund -t acme --result", exitOK), "erased")
+	wantTexts(t, h.exec("erase paid -o refund -t acme --reason again", exitOK), "1 with nothing to erase")
 }
 
 func TestEraseLeavesNoCopyInDynamoDB(t *testing.T) {

@@ -53,6 +53,7 @@ func IsErased(rec *store.Record) bool { return reflect.DeepEqual(erasedCopy(rec)
 func erasedCopy(rec *store.Record) *store.Record {
 	next := cloneRecord(rec)
 	next.Labels = nil
+	next.History = nil
 	eraseText(&next.Reason)
 	mentionRejectedSuccess(next) // Every write adds this, so a second erasure must not count it as text to remove.
 	for i := range next.Steps {

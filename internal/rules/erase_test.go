@@ -22,6 +22,7 @@ func erase(rec store.Record) rules.Decision {
 func namingThePerson(r *store.Record) {
 	r.Labels = map[string]string{"seller": person}
 	r.Reason = person
+	r.History = []store.HistoryEntry{{Event: rules.HistoryFailed, Text: person}}
 	r.Steps = []store.Step{
 		{Name: "card", State: store.StepDeclined, DeclineReason: person},
 		{Name: "transfer", State: store.StepCompleted, ProviderID: "tr_1"},
@@ -70,6 +71,7 @@ func TestEraseRemovesTextAndKeepsEverythingElse(t *testing.T) {
 		}
 		rest := d.Next.Clone()
 		rest.Labels, rest.Reason, rest.Result, rest.Steps[0].DeclineReason = rec.Labels, rec.Reason, rec.Result, person
+		rest.History = rec.History
 		if diff := testdiff.Diff(rest, rec); diff != "" {
 			t.Errorf("%s: the erasure changed other fields %s", name, diff)
 		}

@@ -235,6 +235,8 @@ func (h historian) noteOverride(e OperatorOverride) {
 		entry.Event = HistoryMessagesDropped
 	case ActionImport: // The new record shows who imported it and why.
 		return
+	case ActionErase: // An erasure removes the history. The audit trail shows who asked for it.
+		return
 	}
 	h.add(entry)
 }
