@@ -51,6 +51,15 @@ func (s *Source) wrapError(what string, err error) error {
 	return s.wrapQueueError(what, queueNameOf(s.url), err)
 }
 
+// wrapRedriveError is like wrapQueueError, but lists a redrive's permissions, which are the reverse of a worker's.
+func (s *Source) wrapRedriveError(what, name string, err error) error {
+	if !strings.HasPrefix(errorCode(err), "AccessDenied") {
+		return s.wrapQueueError(what, name, err)
+	}
+	return fmt.Errorf("sqs: %s %s: %w: access is denied: a redrive needs sqs:SendMessage on the queue, "+
+		"and sqs:DeleteMessage on the dead-letter queue: %w", what, name, queue.ErrMisconfigured, err)
+}
+
 func (s *Source) wrapQueueError(what, name string, err error) error {
 	if err == nil {
 		return nil

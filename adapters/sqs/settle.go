@@ -45,12 +45,16 @@ func (s *Source) ack(ctx context.Context, m *queue.Message, lingerUntil <-chan s
 	// harmless and may avoid a redelivery.
 	case stateHeld, stateLost:
 	}
-	return s.wrapError(what, s.deletes.submitAndWait(ctx, d.handle, lingerUntil, func(err error) {
+	return s.wrapError(what, s.deleteMessage(ctx, d, lingerUntil))
+}
+
+func (s *Source) deleteMessage(ctx context.Context, d *delivery, lingerUntil <-chan struct{}) error {
+	return s.deletes.submitAndWait(ctx, d.handle, lingerUntil, func(err error) {
 		if err == nil {
 			d.advanceState(stateDeleted)
 			s.untrackDelivery(d)
 		}
-	}))
+	})
 }
 
 func (s *Source) nack(ctx context.Context, m *queue.Message, delay time.Duration) error {

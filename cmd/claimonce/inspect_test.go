@@ -215,6 +215,7 @@ func TestStateNamesMatchAcrossDocsCLIAndConsole(t *testing.T) {
 			name, rec := row[1], recordInState(row[1], keyOf(strconv.Itoa(i)))
 			_, err := table.CompareAndSwap(t.Context(), rec.Key, store.AbsentAt(time.Now()), rec)
 			basetest.Must(t, err)
+			name = triage.StateName(dedupe.State(name))
 			cause, id := client.Advise(rec).Cause, rec.Key.StoreID()
 			causes[cause], states[client.StateOf(rec)] = true, true
 			basetest.WantEqual(t, name+" needs attention", cause.NeedsAttention(), row[2] == "yes")

@@ -107,7 +107,7 @@ func (d *newKeyDrill) followGuide(cents int) {
 	d.settled = true
 	d.endOldOperation() // 2 and 3
 	if d.oldPaid {      // 4
-		d.runAndExpect("inspect", "  partial\n", "pay: completed")
+		d.runAndExpect("inspect", "  partial, terminated\n", "pay: completed")
 		d.finishByHand(cents)
 		return
 	}

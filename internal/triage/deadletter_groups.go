@@ -19,10 +19,10 @@ type groupLister interface {
 const PrivateTopicDocLink = "docs/kafka.md#redrive-to-a-private-topic"
 
 // findSharedTopics sets SharedBy on the dead letters whose destination is known to have several consumer groups.
-func (b *DeadLetterBatch) findSharedTopics(ctx context.Context) {
+func (b *DeadLetterBatch) findSharedTopics(ctx context.Context, deadLetters []DeadLetter) {
 	lister, ok := b.redriver.DeadLetters.(groupLister)
 	var topics []string
-	for _, l := range b.DeadLetters {
+	for _, l := range deadLetters {
 		if l.Outcome != RedriveBlocked && !slices.Contains(topics, l.Destination) {
 			topics = append(topics, l.Destination)
 		}
@@ -33,9 +33,9 @@ func (b *DeadLetterBatch) findSharedTopics(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	groups := lister.ConsumerGroups(ctx, topics...)
-	for i, l := range b.DeadLetters {
+	for i, l := range deadLetters {
 		if l.Outcome != RedriveBlocked && len(groups[l.Destination]) > 1 {
-			b.DeadLetters[i].SharedBy = groups[l.Destination]
+			deadLetters[i].SharedBy = groups[l.Destination]
 		}
 	}
 }
