@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
@@ -123,7 +124,7 @@ func (c *Console) activityRows(entries []audit.Entry) (rows []activityRow) {
 }
 
 func (r activityRow) matchesQuery(query string) bool {
-	if query == "" {
+	if query == "" || r.Key == triage.StoredID(query) {
 		return true
 	}
 	var text strings.Builder
@@ -204,7 +205,7 @@ func outcomeTotalsFor(entries []audit.Entry) (totals []outcomeTotal) {
 	add(dedupe.StateUnknown, "had no clear result")
 	add(dedupe.StateFailed, "had no effect")
 	add(dedupe.StateTerminated, "were stopped")
-	addIfSeen(dedupe.StatePartial, "ended after some steps")
+	addIfSeen(dedupe.StatePartial, "were terminated after some steps")
 	return totals
 }
 
@@ -213,7 +214,8 @@ func outcomeTotalsFor(entries []audit.Entry) (totals []outcomeTotal) {
 func legendBadge(s dedupe.State) badge {
 	b := stateBadge(s)
 	if s == dedupe.StateDeclined || s == dedupe.StateExhausted || s == dedupe.StatePartial {
-		b.Tone = string(s) // a CSS class defined in activity.css
+		b.Text = capitalize(string(s)) // A legend has room for only one word.
+		b.Tone = string(s)             // a CSS class defined in activity.css
 	}
 	return b
 }

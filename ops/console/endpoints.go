@@ -49,8 +49,8 @@ func (c *Console) endpoints() []endpoint {
 		{"POST /theme", View, setTheme},
 		{"POST /result", ViewResults, c.showResult},
 		{"POST /body", ViewBodies, c.withDLQBatch(c.showMessageBody)},
-		{"GET /preview-decide", Decide, c.previewDecision},
-		{"POST /preview-decide", Decide, c.previewDecision}, // A hundred selected keys would not fit in a URL.
+		{"GET /preview-decide", Decide, c.showPreview(pathDecide, c.planDecision)},
+		{"POST /preview-decide", Decide, c.openPreview(pathDecide)},
 		{"POST /decide", Decide, c.submitDecision},
 		{"POST /approve", Decide, c.approveProposal},
 		{"POST /reject", Decide, c.rejectProposal},
@@ -59,7 +59,8 @@ func (c *Console) endpoints() []endpoint {
 		{"POST /poll", Redrive, c.withDLQBatch(c.receiveDeadLetters)},
 		{"POST /find-deadletter", Redrive, c.previewOperationRedrive},
 		{"POST /release", Redrive, c.withDLQBatch(c.releaseDeadLetters)},
-		{"POST /preview-redrive", Redrive, c.withDLQBatch(c.previewRedrive)},
+		{"GET /preview-redrive", Redrive, c.showPreview(pathRedrive, c.planCurrentRedrive)},
+		{"POST /preview-redrive", Redrive, c.openPreview(pathRedrive)},
 		{"POST /redrive", Redrive, c.withDLQBatch(c.redrive)},
 	}
 }
@@ -148,7 +149,9 @@ type pageResponse struct {
 	template string
 	Title    string
 	Data     any
-	status   int // default 200
+	Notice   string // a warning to show above the page
+	status   int    // default 200
+	getURL   string // if the page can answer a POST, the URL that shows it without repeating the POST
 
 	redirectTo string
 	theme      string // if set, saved in the theme cookie
@@ -163,6 +166,7 @@ type layoutData struct {
 	CanDecide, CanRedrive            bool
 	CanViewResults, CanViewBodies    bool
 	HidesTableSize                   bool
+	ReplacesURL                      bool // The browser should remember CurrentURL instead of the POST.
 }
 
 const themeCookie = "claimonce-theme"
@@ -211,6 +215,8 @@ func (c *Console) render(w http.ResponseWriter, r *http.Request, user User, p pa
 	if cookie, err := r.Cookie(themeCookie); err == nil {
 		data.Theme = cookie.Value
 	}
+	data.CurrentURL = p.getURL
+	data.ReplacesURL = r.Method != http.MethodGet && p.getURL != ""
 	if r.Method == http.MethodGet {
 		data.CurrentURL = strings.TrimPrefix(r.URL.RequestURI(), "/")
 	}

@@ -276,3 +276,16 @@ func TestAnUnreadableRelayListDoesNotHideAnUnknownOutcome(t *testing.T) {
 		w.OpenPage("").WantHTML("Nothing needs you").WantAbsent("the server is down")
 	})
 }
+
+func TestAResolvedStepWaitsForItsMessageInsteadOfNeedingYou(t *testing.T) {
+	withConsole(t, func(_ *testing.T, w *testEnv) {
+		p := w.OpenPage(operation("order-17")).Click("The step “pay-back” took effect").
+			Submit("Resolve", "reason=listed").Click("Overview")
+		p.WantHTML("<h1>1 operation is waiting for its message", "order-17").WantAbsent("needs you")
+		w.Queue.AddDeadLetters("order-17")
+		advanceTime(10 * time.Second)
+		p.Reload().WantHTML("1 dead letter needs you")
+		advanceTime(2 * time.Hour)
+		p.Reload().WantHTML("1 operation needs you")
+	})
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"net/url"
 	"slices"
 
 	"github.com/claimonce/claimonce/internal/triage"
@@ -14,20 +15,35 @@ import (
 // has received from the dead-letter queue and still holds: see dlqbatch.go.
 //
 // Whether a redrive can cause a duplicate payment depends on the operation's record, so a dead letter is skipped if its
-// record has changed since the poll. With Config.RequireApproval, a risky redrive becomes a proposal that a second
-// operator must approve.
+// record has changed since the operator saw it. With Config.RequireApproval, a risky redrive becomes a proposal that a
+// second operator must approve.
 
-const redriveTitle = "Send back to the queue"
+const (
+	redriveTitle      = "Send back to the queue"
+	textRecordChanged = "The record has changed since you saw it. Review the dead letter again."
+)
 
-func (c *Console) previewRedrive(
-	_ context.Context, req authorizedRequest, dlq *receivedDLQBatch,
-) (pageResponse, error) {
-	f, err := c.planRedrive(req, dlq)
-	return f.toPage(http.StatusOK), err
+func releasedError() error {
+	return httpStatusError{http.StatusConflict, textReleased + " Poll again."}
 }
 
-// previewOperationRedrive previews the redrive of one operation's dead letters. It polls the dead-letter queue for them
-// unless they are already in the held batch.
+func isReleased(err error) bool { return errors.Is(err, releasedError()) }
+
+// planCurrentRedrive is like planRedrive, but first rereads the records.
+func (c *Console) planCurrentRedrive(ctx context.Context, req authorizedRequest) (actionConfirmationForm, error) {
+	dlq, ok := c.dlqBatches[req.form.Get("queue")]
+	if !ok {
+		return actionConfirmationForm{}, queueNotFoundError()
+	}
+	dlq.mu.Lock()
+	defer dlq.mu.Unlock()
+	notice := dlq.refresh(ctx)
+	f, err := c.planRedrive(req, dlq)
+	f.addWarning(notice)
+	return f, err
+}
+
+// previewOperationRedrive previews the redrive of one operation's dead letters.
 func (c *Console) previewOperationRedrive(ctx context.Context, req authorizedRequest) (pageResponse, error) {
 	rec, err := c.loadRecord(ctx, req.form.Get("id"))
 	if err != nil {
@@ -39,22 +55,36 @@ func (c *Console) previewOperationRedrive(ctx context.Context, req authorizedReq
 	}
 	dlq.mu.Lock()
 	defer dlq.mu.Unlock()
-	isCurrent := func(l deadLetter) bool { return l.Record.Key == rec.Key && l.Record.Revision == rec.Revision }
-	if !slices.ContainsFunc(dlq.deadLetters, isCurrent) {
-		if err := c.fillDLQBatch(ctx, req, dlq, rec.Key.StoreID()); err != nil {
-			return pageResponse{}, err
-		}
+	if err := c.holdDeadLettersOf(ctx, req, dlq, rec.Key); err != nil {
+		return pageResponse{}, err
 	}
-	req.form.Del("item")
+	req.form = url.Values{"queue": {dlq.queue}}
 	for _, l := range dlq.deadLetters {
 		if l.mayBelongTo(rec.Key) {
-			req.form.Add("item", l.RowID)
+			req.form.Add("item", l.RowID())
 		}
 	}
 	if !req.form.Has("item") {
 		return pageResponse{redirectTo: operationURL(rec.Key) + "&no-deadletter"}, nil
 	}
-	return c.previewRedrive(ctx, req, dlq)
+	return c.saveFormAndRedirect(req, pathRedrive, ""), nil
+}
+
+// holdDeadLettersOf polls for the key's dead letters unless they are already held. It releases no other dead letter,
+// because somebody may be confirming its redrive.
+func (c *Console) holdDeadLettersOf(
+	ctx context.Context, req authorizedRequest, dlq *receivedDLQBatch, key store.Key,
+) error {
+	if dlq.batch == nil {
+		return c.fillDLQBatch(ctx, req, dlq, key.StoreID())
+	}
+	dlq.refresh(ctx) // If this fails, so does the preview's own refresh, which shows the notice.
+	if slices.ContainsFunc(dlq.deadLetters, func(l deadLetter) bool { return l.Record.Key == key }) {
+		return nil
+	}
+	added, err := dlq.batch.ReceiveMore(ctx, key.StoreID())
+	dlq.add(added)
+	return err
 }
 
 // mayBelongTo reports whether the dead letter matches key. A dead letter without an operation name matches on tenant
@@ -77,13 +107,15 @@ func (c *Console) redrive(ctx context.Context, req authorizedRequest, dlq *recei
 // planRedrive builds the confirmation form. It keeps the dead letters in the batch's order, not the request's.
 func (c *Console) planRedrive(req authorizedRequest, dlq *receivedDLQBatch) (actionConfirmationForm, error) {
 	f := actionConfirmationForm{
-		Path: "redrive", Queue: dlq.queue, Reason: req.formValue("reason"),
+		Path: pathRedrive, Queue: dlq.queue, Reason: req.formValue("reason"),
 		Title: redriveTitle, Button: "Redrive", CannotPayAgain: true, GroupsAreSafe: req.formValue("safe-groups") != "",
 	}
 	items, err := req.selectedRowIDs()
 	for _, l := range dlq.deadLetters {
 		switch {
-		case !slices.Contains(items, l.RowID):
+		case !slices.ContainsFunc(items, l.hasRowID):
+		case !slices.Contains(items, l.RowID()):
+			f.Skipped = append(f.Skipped, skippedRowResult(l.Record.Key, textRecordChanged))
 		case !l.CanRedrive():
 			f.Skipped = append(f.Skipped, skippedRowResult(l.Record.Key, capitalize(l.Explanation)))
 		default:
@@ -91,15 +123,14 @@ func (c *Console) planRedrive(req authorizedRequest, dlq *receivedDLQBatch) (act
 		}
 	}
 	if len(f.ReadyRows)+len(f.Skipped) < len(items) {
-		err = httpStatusError{http.StatusConflict, "Some of these dead letters were redriven or released. Poll again."}
+		err = releasedError()
 	}
 	return f, err
 }
 
-// addRedriveToForm adds a row for the dead letter. Confirming the row redrives the message or, if approval is
-// required, either proposes the redrive or approves another operator's proposal.
+// addRedriveToForm adds a row for the dead letter.
 func (c *Console) addRedriveToForm(f *actionConfirmationForm, user User, dlq *receivedDLQBatch, l deadLetter) {
-	row := plannedRowAction{RowID: l.RowID, Before: l.Record, Consequence: l.Explanation}
+	row := plannedRowAction{RowID: l.RowID(), Before: l.Record, Consequence: l.Explanation}
 	row.execute = func(ctx context.Context, by triage.Actor) rowActionResult { return c.redriveOne(ctx, dlq, l, by) }
 	if l.StaysForLookup() && l.Precondition != "" {
 		row.Consequence = triage.ConsequenceLookup + l.TrailingWarnings()
@@ -116,9 +147,24 @@ func (c *Console) addRedriveToForm(f *actionConfirmationForm, user User, dlq *re
 			"Ask the provider first whether an earlier attempt took effect.")
 		f.addWarning(triage.RestoredStoreWarning)
 	}
-	switch p, send := c.pendingRedriveProposal(l), row.execute; {
-	case !c.cfg.RequireApproval || !l.CanPayAgain:
-	case p != nil && !p.isProposedBy(user) && user.can(Decide):
+	if c.cfg.RequireApproval {
+		c.requireRedriveApproval(f, &row, user, l)
+	}
+	f.ReadyRows = append(f.ReadyRows, row)
+}
+
+// requireRedriveApproval changes a risky or disputed row so that confirming it either proposes the redrive or approves
+// another operator's proposal.
+func (c *Console) requireRedriveApproval(f *actionConfirmationForm, row *plannedRowAction, user User, l deadLetter) {
+	dec, proposals := triage.Decision{Action: triage.ActionRedrive}, c.proposals.of(l.Record.Key)
+	f.warnOfProposals(proposals, dec)
+	approvable := proposals.open().filter(func(p approvalProposal) bool {
+		return l.isSubjectOf(p) && p.Before.Revision == l.Record.Revision && !p.isProposedBy(user.Name)
+	})
+	switch disputed := proposals.blocks(dec); {
+	case !l.CanPayAgain && !disputed:
+	case len(approvable) > 0 && !disputed && user.can(Decide):
+		p, send := approvable[0], row.execute
 		f.Button = "Approve and redrive"
 		row.Consequence = "You are approving a proposal by " + p.By.Name + ". " + capitalize(row.Consequence)
 		row.execute = func(ctx context.Context, by triage.Actor) rowActionResult {
@@ -129,38 +175,37 @@ func (c *Console) addRedriveToForm(f *actionConfirmationForm, user User, dlq *re
 		f.Button = "Propose"
 		row.Consequence = "A second operator must approve. " + capitalize(row.Consequence)
 		row.execute = func(ctx context.Context, by triage.Actor) rowActionResult {
-			return c.proposeForApproval(ctx, l.proposalID(), approvalProposal{
-				Decision:     triage.Decision{Action: triage.ActionRedrive, By: by},
-				DecisionPlan: triage.DecisionPlan{Before: l.Record}, Title: redriveTitle,
+			dec.By = by
+			return c.proposeForApproval(ctx, approvalProposal{
+				Decision: dec, DecisionPlan: triage.DecisionPlan{Before: l.Record}, Title: redriveTitle,
+				messageID: l.Message.ID,
 			})
 		}
 	}
-	f.ReadyRows = append(f.ReadyRows, row)
 }
 
 func (f *actionConfirmationForm) addConsumerGroups(groups []string) {
 	f.ConsumerGroups = slices.Compact(slices.Sorted(slices.Values(append(f.ConsumerGroups, groups...))))
 }
 
-// proposalID returns an ID that is stable across polls, so that a proposal can still be approved after the dead letter
-// has been released and received again.
-func (l deadLetter) proposalID() string { return l.Record.Key.Hash() + " " + l.Message.ID }
+// isSubjectOf reports whether p, a proposal for the dead letter's operation, is to redrive this dead letter. A message
+// keeps its ID across polls, so a proposal can be approved after its dead letter has been released and received again.
+func (l deadLetter) isSubjectOf(p approvalProposal) bool {
+	return p.Action == triage.ActionRedrive && p.messageID == l.Message.ID
+}
 
-// pendingRedriveProposal returns the open proposal to redrive this dead letter. It returns nil if there is none or if
-// the record has changed since the proposal was made.
-func (c *Console) pendingRedriveProposal(l deadLetter) *approvalProposal {
-	p, _ := c.proposals.get(l.proposalID())
-	if p.isClosed() || p.Before.Key != l.Record.Key || p.Before.Revision != l.Record.Revision {
-		return nil
-	}
-	return &p
+// openProposalsFor returns the open proposals to redrive the dead letter or to decide its operation.
+func (c *Console) openProposalsFor(l deadLetter) proposalList {
+	return c.proposals.of(l.Record.Key).open().filter(func(p approvalProposal) bool {
+		return l.isSubjectOf(p) || p.Action != triage.ActionRedrive
+	})
 }
 
 func (c *Console) redriveOne(
 	ctx context.Context, dlq *receivedDLQBatch, l deadLetter, by triage.Actor,
 ) rowActionResult {
 	key := l.Record.Key
-	conflictResult := skippedRowResult(key, "The record has changed since the poll. Poll for messages again.")
+	conflictResult := skippedRowResult(key, textRecordChanged)
 	switch rec, err := c.loadRecord(ctx, key.StoreID()); {
 	case err != nil && !errors.Is(err, triage.ErrNotFound):
 		return rowResultFromError(key, "", err)
@@ -177,11 +222,9 @@ func (c *Console) redriveOne(
 	result := rowResultFromError(key, "The message is back in the queue for a worker to process.", err)
 	if result.Tone != toneBad {
 		dlq.deadLetters = slices.DeleteFunc(dlq.deadLetters, func(held deadLetter) bool {
-			return held.RowID == l.RowID
+			return held.HeldID == l.HeldID
 		})
-		if p := c.pendingRedriveProposal(l); p != nil {
-			p.reviewed.Store(true)
-		}
+		c.proposals.remove(key, c.proposals.of(key).filter(l.isSubjectOf))
 	}
 	if len(dlq.deadLetters) == 0 {
 		if err := dlq.release(ctx); err != nil {

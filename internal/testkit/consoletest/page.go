@@ -55,6 +55,9 @@ func (p BrowserPage) AsUser(name string) BrowserPage {
 // Get opens a URL relative to the page.
 func (p BrowserPage) Get(ref string) BrowserPage { return p.SendRequest(http.MethodGet, ref, nil) }
 
+// Reload gets the page's URL again, as the Back button does for a page that may not be cached.
+func (p BrowserPage) Reload() BrowserPage { return p.Get(p.URL.String()) }
+
 // SendRequest sends a request, follows redirects, and checks that every link and form on the resulting page points to a
 // registered route.
 func (p BrowserPage) SendRequest(method, ref string, form url.Values, changes ...func(*http.Request)) BrowserPage {
@@ -120,23 +123,37 @@ func (p BrowserPage) Click(text string) BrowserPage {
 func (p BrowserPage) Submit(text string, fields ...string) BrowserPage {
 	p.t.Helper()
 	for _, form := range forms.FindAllString(p.Body, -1) {
-		button := findByLabel(buttons, form, text)
-		if button == "" {
-			continue
+		if button := findByLabel(buttons, form, text); button != "" {
+			return p.post(form, button, fields)
 		}
-		values := url.Values{}
-		for _, input := range append(inputs.FindAllString(form, -1), button) {
-			values.Add(htmlAttribute(input, "name"), htmlAttribute(input, "value"))
-		}
-		for _, field := range fields {
-			name, value, _ := strings.Cut(field, "=")
-			values.Set(name, value)
-		}
-		return p.SendRequest(http.MethodPost,
-			cmp.Or(htmlAttribute(button, "formaction"), htmlAttribute(form, "action")), values)
 	}
 	p.t.Fatalf("no button %q in:\n%s", text, p.Body)
 	return p
+}
+
+// PressEnter is like [BrowserPage.Submit], but presses Enter in the named input, which clicks its form's first button.
+func (p BrowserPage) PressEnter(input string, fields ...string) BrowserPage {
+	p.t.Helper()
+	for _, form := range forms.FindAllString(p.Body, -1) {
+		if strings.Contains(form, ` name="`+input+`"`) {
+			return p.post(form, buttons.FindString(form), fields)
+		}
+	}
+	p.t.Fatalf("no input %q in:\n%s", input, p.Body)
+	return p
+}
+
+func (p BrowserPage) post(form, button string, fields []string) BrowserPage {
+	values := url.Values{}
+	for _, input := range append(inputs.FindAllString(form, -1), button) {
+		values.Add(htmlAttribute(input, "name"), htmlAttribute(input, "value"))
+	}
+	for _, field := range fields {
+		name, value, _ := strings.Cut(field, "=")
+		values.Set(name, value)
+	}
+	action := cmp.Or(htmlAttribute(button, "formaction"), htmlAttribute(form, "action"))
+	return p.SendRequest(http.MethodPost, action, values)
 }
 
 // WantText is like [BrowserPage.WantHTML], but strips the HTML tags first. It also checks that the status is 200.

@@ -5,6 +5,9 @@ const all = (selector, root = document) => [...root.querySelectorAll(selector)];
 const root = document.documentElement;
 root.classList.add("script");
 
+// The notice that explains why the user was sent back to a list must not return with each refresh.
+if (location.search.startsWith("?back=")) history.replaceState(null, "", location.pathname);
+
 // Relative times advance from the moment the page loaded, so they are correct even if this device's clock is wrong.
 let arrived = Date.now();
 let asked = arrived;
@@ -12,6 +15,14 @@ let asked = arrived;
 // busy reports whether replacing the page would interrupt the user.
 function busy() {
   return Boolean(one("main :checked, dialog[open], input:focus:not([type=checkbox])")) || !getSelection().isCollapsed;
+}
+
+// identify describes a link or control in terms that survive a refresh, unlike its position or a row's revision.
+function identify(element) {
+  const row = element.closest(".row");
+  const owner = row ? one(".open", row)?.href : one("h2", element.closest("form, section") ?? element)?.textContent;
+  const value = element.matches("button") && element.value;
+  return JSON.stringify([owner, element.tagName, element.href ?? element.textContent, element.name, value]);
 }
 
 async function refresh() {
@@ -31,13 +42,15 @@ async function refresh() {
   if (!next || busy()) return;
 
   const known = new Set(all("main .open").map((link) => link.href));
-  const focused = one("main a:focus")?.href;
+  const focused = one("main :focus") && identify(document.activeElement);
   one("main").replaceWith(next);
   arrived = Date.now();
   document.title = page.title;
   if (all("[data-urgent] .open").some((link) => !known.has(link.href))) root.classList.add("news");
   if (!one("[data-urgent]")) root.classList.remove("news");
-  all("main a").find((link) => link.href === focused)?.focus({ preventScroll: true });
+  // If the element is gone, never focus its neighbor, on which the next key press would act.
+  const same = focused && all("main :is(a, button, input)").find((element) => identify(element) === focused);
+  if (focused) (same ?? next).focus({ preventScroll: true });
 }
 
 function tick() {
@@ -80,13 +93,44 @@ document.addEventListener("click", ({ target }) => {
   }
 });
 
-// Prevent double submission, which would replace the first submission's report with an error from the second.
+// switchTheme avoids loading a page, which would discard what the user has selected or typed.
+function switchTheme(form, chosen) {
+  root.dataset.theme = chosen.value;
+  for (const button of all("[name=theme]", form)) button.setAttribute("aria-pressed", button === chosen);
+  const body = new URLSearchParams({ theme: chosen.value });
+  fetch(form.action, { method: "POST", body, redirect: "manual", keepalive: true }).catch(() => {});
+}
+
+// requireSelection reports whether the form has the rows that it needs. If not, it asks the user to select one.
+function requireSelection(form) {
+  const boxes = all("[type=checkbox][name=item]", form);
+  if (boxes.length === 0 || boxes.some((box) => box.checked)) return true;
+  const box = boxes.find((box) => box === document.activeElement) ?? boxes[0];
+  box.setCustomValidity("Select at least one row.");
+  box.reportValidity();
+  return false;
+}
+document.addEventListener("click", () => all("[name=item]:invalid").forEach((box) => box.setCustomValidity("")), true);
+
 document.addEventListener("submit", (event) => {
-  if (event.target.method !== "post") return;
-  if (one("[aria-busy]", event.target)) event.preventDefault();
-  event.submitter.setAttribute("aria-busy", "true");
+  const form = event.target;
+  if (form.id === "theme") {
+    event.preventDefault();
+    switchTheme(form, event.submitter);
+  } else if (!requireSelection(form) || one("[aria-busy]", form)) {
+    event.preventDefault(); // A second submission would replace the first one's report with an error.
+  } else if (form.method === "post") {
+    event.submitter?.setAttribute("aria-busy", "true");
+  }
 });
-addEventListener("pageshow", () => all("[aria-busy]").forEach((button) => button.removeAttribute("aria-busy")));
+
+addEventListener("pageshow", () => {
+  if (one("[data-confirm] [aria-busy]")) location.reload(); // Back has restored a preview that was already confirmed.
+  all("[aria-busy]").forEach((button) => button.removeAttribute("aria-busy"));
+});
+
+// Back cannot return to the response to a POST, so make the history remember the page's own URL.
+if (one("main").dataset.url) history.replaceState(null, "", one("main").dataset.url + location.hash);
 
 function move(by) {
   const rows = all(".row").filter((row) => one(".open", row));

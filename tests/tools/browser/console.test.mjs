@@ -13,12 +13,13 @@ async function night(t, browser, options) {
   return open(t, browser, url, options);
 }
 
-// see waits for a page, and checks that it fits the window's width.
+// see waits for a page, and checks that it fits the window's width without breaking a word.
 async function see(page, title, name) {
   await heading(page, title).waitFor();
   await page.waitForLoadState();
   const { width } = page.viewportSize();
   assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), width);
+  assert.deepEqual(await page.evaluate(brokenWords), [], `${name}, ${width} px wide`);
   await screenshot(page, `console-${name}-${width}`);
 }
 
@@ -107,6 +108,23 @@ async function finishPayouts(page) {
   await confirmRedrive(page);
 }
 
+// brokenWords runs in the page. It returns the words of the navigation and the headings that span several lines.
+function brokenWords() {
+  const broken = [];
+  for (const element of document.querySelectorAll('nav, .banner, .list > header, .figures, .change')) {
+    const texts = document.createTreeWalker(element, NodeFilter.SHOW_TEXT);
+    while (texts.nextNode()) {
+      for (const { 0: word, index } of texts.currentNode.data.matchAll(/\w+/g)) {
+        const range = new Range();
+        range.setStart(texts.currentNode, index);
+        range.setEnd(texts.currentNode, index + word.length);
+        if (range.getClientRects().length > 1) broken.push(word);
+      }
+    }
+  }
+  return broken;
+}
+
 test('console', async (t) => {
   const browser = await launch(t);
 
@@ -140,7 +158,8 @@ test('console', async (t) => {
   await page.addInitScript(() => {
     const { fetch } = window;
     window.refreshes = 0;
-    window.fetch = (url) => (window.refreshes++, fetch(url)); // Drop the timeout to allow for slow machines.
+    // Drop the timeout to allow for slow machines.
+    window.fetch = (url, options) => (window.refreshes++, fetch(url, { ...options, signal: null }));
   });
   const refreshesAfterTenSeconds = async () => {
     await page.clock.runFor(10_000);
@@ -183,6 +202,31 @@ test('console', async (t) => {
     assert.ok(await page.locator('.news h1').isVisible());
   });
 
+  await t.test('a refresh keeps the focus on a checkbox, a button or a link', async () => {
+    await page.goto(home);
+    for (const control of [page.getByLabel('Select order-19'), page.locator('button[value=payout]'),
+      link(page, 'order-17')]) {
+      await control.focus();
+      await page.locator('main').evaluate((main) => main.classList.add('old'));
+      await refreshesAfterTenSeconds();
+      await page.locator('main.old').waitFor({ state: 'detached' });
+      assert.ok(await control.evaluate((element) => element === document.activeElement));
+    }
+  });
+
+  await t.test('no word is broken on a narrow screen or with large text', async (t) => {
+    const { width, height } = page.viewportSize();
+    t.after(() => page.setViewportSize({ width, height }));
+    const devtools = await page.context().newCDPSession(page);
+    for (const [width, fontSize] of [[320, 16], [375, 16], [375, 24], [320, 32], [1120, 32], [1120, 16]]) {
+      await page.setViewportSize({ width, height });
+      await page.goto(home);
+      await devtools.send('Page.setFontSizes', { fontSizes: { standard: fontSize } });
+      assert.equal(await page.evaluate(() => getComputedStyle(document.documentElement).fontSize), `${fontSize}px`);
+      await see(page, 'need you', `text-${fontSize}`);
+    }
+  });
+
   await t.test('keyboard shortcuts navigate, select and open rows, and can be turned off', async () => {
     await page.goto(home);
     await page.keyboard.type('jjkx');
@@ -200,7 +244,7 @@ test('console', async (t) => {
 
   await t.test('the theme is remembered, and a key can be found and copied', async () => {
     await page.goto(home);
-    await Promise.all([page.waitForEvent('load'), button(page, 'Dark').click()]);
+    await Promise.all([page.waitForResponse(/theme$/), button(page, 'Dark').click()]);
     await page.getByRole('searchbox').fill('order-17');
     await page.keyboard.press('Enter');
     await page.waitForURL(/search/);
@@ -247,6 +291,53 @@ test('console', async (t) => {
     await heading(page, 'Done').waitFor();
     await link(page, 'order-19').click();
     await see(page, 'order-19', 'terminated');
-    assert.equal(await page.locator('.heading .badge').first().textContent(), 'Partial'); // The credit note remains.
+    assert.equal(await page.locator('.heading .badge').first().textContent(), 'Partial, terminated');
+    await page.goBack();
+    await page.goBack();
+    await see(page, 'Already decided', 'already-decided');
+  });
+
+  await t.test('Enter, Back and the theme lose no work during a redrive', async () => {
+    await page.setViewportSize({ width: 320, height: 720 });
+    await page.goto(home);
+    await poll(page, 'refund');
+    await button(page, 'Toggle all').click();
+    await page.getByLabel('Select order-18').press('Enter');
+    assert.equal(await page.locator('[name=item]:invalid').evaluate((box) => box.validationMessage),
+      'Select at least one row.');
+    await button(page, 'Toggle all').click();
+    await see(page, 'Dead letters', 'letters');
+    await page.getByLabel('Select order-18').press('Enter');
+    await link(page, 'Open the dead letter').click();
+    await button(page, 'Show the body').click();
+    await page.getByText('Attributes or headers').waitFor();
+    await page.waitForURL(/deadletter\?/);
+    await button(page, 'Preview the redrive').click();
+    await heading(page, 'Send back').waitFor();
+    for (const title of ['order-', 'order-', 'Send back']) {
+      await page.goBack();
+      await heading(page, title).waitFor();
+    }
+    await page.getByLabel('Reason').fill('the provider is back');
+    await Promise.all([page.waitForResponse(/theme$/), button(page, 'Light').click()]);
+    assert.equal(await page.getByLabel('Reason').inputValue(), 'the provider is back');
+    await see(page, 'Send back', 'bulk');
+    await page.getByLabel('Reason').press('Enter');
+    await heading(page, '2 done').waitFor();
+    await page.goBack();
+    await see(page, 'Dead letters', 'back-to-letters');
+  });
+
+  await t.test('typing the number of rows and pressing Enter decides them all', async (t) => {
+    const page = await night(t, browser, { viewport: { width: 320, height: 720 } });
+    await page.getByLabel('Select order-17').check();
+    await page.getByLabel('Select order-19').check();
+    await button(page, /^Resolve/).click();
+    await page.getByLabel('Reason').fill('booked by hand');
+    await page.getByLabel('Or type 2').fill('2');
+    await see(page, 'Confirm', 'bulk-decision');
+    await page.keyboard.press('Enter');
+    await page.waitForURL(/report/);
+    await see(page, '2 done', 'bulk-decided');
   });
 });

@@ -1,0 +1,175 @@
+package console
+
+import (
+	"crypto/rand"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/triage"
+)
+
+const (
+	// proposalTTL is short because a proposal is based on what its author saw at the provider, which can change.
+	proposalTTL = time.Hour
+	// maxClosedProposals limits how many closed proposals are kept for one operation.
+	maxClosedProposals = 20
+)
+
+// An approvalProposal is a decision or redrive awaiting approval by a second operator. It can be applied only to the
+// record revision that it was proposed for.
+type approvalProposal struct {
+	triage.Decision
+	triage.DecisionPlan
+	ID, Title string
+	At        time.Time
+	messageID string // the dead letter of a redrive
+	closedAs  string // how the proposal was closed, such as "withdrawn"; empty if it is open or has merely expired
+}
+
+// Fate returns how the proposal was closed, or "" if it is open.
+func (p approvalProposal) Fate() string {
+	if p.closedAs == "" && time.Since(p.At) > proposalTTL {
+		return "expired"
+	}
+	return p.closedAs
+}
+
+func (p approvalProposal) isOpen() bool { return p.Fate() == "" }
+
+func (p approvalProposal) isProposedBy(user string) bool { return strings.EqualFold(p.By.Name, user) }
+
+func (p approvalProposal) contradicts(dec triage.Decision) bool {
+	return p.Action != dec.Action || p.Step != dec.Step || p.ProviderID != dec.ProviderID
+}
+
+// Summary describes the proposal to an operator who is about to propose or approve something else.
+func (p approvalProposal) Summary() string {
+	if p.isOpen() {
+		return fmt.Sprintf("For %s, %s proposes “%s”, because: “%s”.", p.Before.Key.ID, p.By.Name, p.Title, p.By.Reason)
+	}
+	return fmt.Sprintf("For %s, %s proposed “%s” %s, because: “%s”. That proposal is closed (%s), "+
+		"so check with the provider that it was wrong.",
+		p.Before.Key.ID, p.By.Name, p.Title, formatAgo(p.At), p.By.Reason, p.Fate())
+}
+
+// proposerAuditNote returns the proposer's name and reason, for inclusion in the approver's audit entry.
+func (p approvalProposal) proposerAuditNote() string {
+	return "proposed by " + p.By.Name + ": " + p.By.Reason
+}
+
+// A proposalList holds the proposals for one operation, oldest first.
+type proposalList []approvalProposal
+
+func (l proposalList) filter(keep func(approvalProposal) bool) proposalList {
+	return slices.DeleteFunc(slices.Clone(l), func(p approvalProposal) bool { return !keep(p) })
+}
+
+func (l proposalList) open() proposalList { return l.filter(approvalProposal.isOpen) }
+
+func (l proposalList) contradicting(dec triage.Decision) proposalList {
+	return l.filter(func(p approvalProposal) bool { return p.contradicts(dec) })
+}
+
+// blocks reports whether an open proposal contradicts dec.
+func (l proposalList) blocks(dec triage.Decision) bool { return len(l.open().contradicting(dec)) > 0 }
+
+func (l proposalList) newestID() string {
+	if len(l) == 0 {
+		return ""
+	}
+	return l[len(l)-1].ID
+}
+
+// A proposalBook holds the proposals of all operations. It is safe for concurrent use.
+//
+// Two operators who disagree have seen different things at the provider, and one of them may have seen the payment.
+// The book therefore never lets one operator's proposal hide another's.
+//
+// Invariants:
+//   - A proposal replaces only its own author's earlier proposals.
+//   - A proposal cannot be approved while an open one contradicts it, even one for an older revision of the record.
+//   - A closed proposal is kept until the operation is decided, so that an approver still sees it.
+type proposalBook struct {
+	mu    sync.Mutex                 // serializes updates
+	lists boundedCache[proposalList] // keyed by key hash; a stored list is never modified
+}
+
+func (b *proposalBook) of(key dedupe.Key) proposalList {
+	list, _ := b.lists.get(key.Hash())
+	return list
+}
+
+// add stores a new proposal and returns the open proposals that contradict it.
+func (b *proposalBook) add(p approvalProposal) proposalList {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	p.ID = rand.Text()
+	p.At = time.Now()
+	list := slices.Clone(b.of(p.Before.Key))
+	for i, old := range list {
+		sameSubject := old.contradicts(p.Decision) || old.messageID == p.messageID
+		if old.isOpen() && old.isProposedBy(p.By.Name) && sameSubject {
+			list[i].closedAs = "replaced"
+		}
+	}
+	if len(list)-len(list.open()) > maxClosedProposals {
+		oldest := slices.IndexFunc(list, func(old approvalProposal) bool { return !old.isOpen() })
+		list = slices.Delete(list, oldest, oldest+1)
+	}
+	b.lists.put(p.Before.Key.Hash(), append(list, p))
+	return list.open().contradicting(p.Decision)
+}
+
+// remove forgets proposals that a decision or a redrive has settled.
+func (b *proposalBook) remove(key dedupe.Key, settled proposalList) {
+	if len(settled) == 0 { // Storing an empty list could evict another operation's proposals.
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.lists.put(key.Hash(), b.of(key).filter(func(p approvalProposal) bool { return settled.indexOf(p.ID) < 0 }))
+}
+
+func (l proposalList) indexOf(id string) int {
+	return slices.IndexFunc(l, func(p approvalProposal) bool { return p.ID == id })
+}
+
+// closeOnce closes an open proposal, unless review returns an error. review returns the proposal's fate.
+func (b *proposalBook) closeOnce(
+	hash, id string, review func(approvalProposal, proposalList) (string, error),
+) (approvalProposal, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	list, _ := b.lists.get(hash)
+	i := list.indexOf(id)
+	if i < 0 || !list[i].isOpen() {
+		return approvalProposal{},
+			httpStatusError{http.StatusConflict, "This proposal has expired, or was reviewed or replaced."}
+	}
+	fate, err := review(list[i], list)
+	if err == nil {
+		b.setFate(list[i], fate)
+	}
+	return list[i], err
+}
+
+// reopen undoes closeOnce after an error, so that the review can be retried.
+func (b *proposalBook) reopen(p approvalProposal) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.setFate(p, "")
+}
+
+// setFate requires the caller to hold b.mu.
+func (b *proposalBook) setFate(p approvalProposal, fate string) {
+	list := slices.Clone(b.of(p.Before.Key))
+	if i := list.indexOf(p.ID); i >= 0 {
+		list[i].closedAs = fate
+		b.lists.put(p.Before.Key.Hash(), list)
+	}
+}

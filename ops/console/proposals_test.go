@@ -1,0 +1,115 @@
+package console_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/store"
+)
+
+const (
+	paidReason   = "the bank shows re_91"
+	unpaidReason = "not in the bank's list"
+)
+
+func openAs(w *testEnv, user string) consoletest.BrowserPage {
+	return w.NewTab(user, consoletest.AllPermissions).Get(operation("order-17"))
+}
+
+func proposePaid(w *testEnv) consoletest.BrowserPage {
+	return openAs(w, "ann").Click(allDone).Submit("Propose", "reason="+paidReason)
+}
+
+func proposeRetry(w *testEnv) consoletest.BrowserPage {
+	return openAs(w, "bob").Click(runAgain).Submit("Propose", "reason="+unpaidReason)
+}
+
+func TestEveryoneSeesConflictingProposals(t *testing.T) {
+	withConsole(t, func(_ *testing.T, w *testEnv) {
+		proposePaid(w)
+		openAs(w, "bob").Click(runAgain).WantHTML("ann proposes", paidReason)
+		proposeRetry(w).WantHTML("Proposed, in conflict", "ann proposes", paidReason)
+		for _, user := range []string{"ann", "bob", "cy"} {
+			openAs(w, user).WantHTML("proposals conflict", "ann proposes", paidReason, "bob proposes", unpaidReason).
+				WantAbsent(">Approve<").
+				Click("Overview").WantHTML("Waiting for approval", "ann", ">Conflict<", "bob", ">Conflict<")
+		}
+		openAs(w, "bob").Submit("Withdraw")
+		openAs(w, "bob").Submit("Approve").WantHTML("Done")
+		w.WantState(store.StateCompleted, "order-17")
+		w.OpenPage("").WantAbsent("Waiting for approval")
+	}, requireApproval)
+}
+
+func TestApprovalFailsIfAConflictAroseAfterThePageWasLoaded(t *testing.T) {
+	withConsole(t, func(_ *testing.T, w *testEnv) {
+		proposeRetry(w)
+		approver := openAs(w, "cy")
+		proposePaid(w)
+		approver.Submit("Approve").WantHTML("Another proposal")
+		openAs(w, "bob").Submit("Reject")
+		approver.Submit("Approve").WantHTML("Another proposal")
+		w.WantState(store.StateUnknown, "order-17")
+	}, requireApproval)
+}
+
+func TestApproverSeesAConflictingProposalThatIsClosed(t *testing.T) {
+	t.Parallel()
+	for fate, end := range map[string]func(*testEnv){
+		"rejected by bob": func(w *testEnv) { openAs(w, "bob").Submit("Reject") },
+		"expired":         func(*testEnv) { advanceTime(31 * time.Minute) },
+	} {
+		t.Run(fate, func(t *testing.T) {
+			withConsole(t, func(_ *testing.T, w *testEnv) {
+				proposePaid(w)
+				advanceTime(30 * time.Minute)
+				proposeRetry(w)
+				end(w)
+				openAs(w, "cy").WantHTML("bob proposes", "ann proposed", paidReason, fate, ">Approve<").
+					Submit("Approve").WantHTML("Done")
+			}, requireApproval)
+		})
+	}
+}
+
+func TestProposalsThatAgreeDoNotConflict(t *testing.T) {
+	withConsole(t, func(_ *testing.T, w *testEnv) {
+		proposeRetry(w)
+		openAs(w, "ann").Click(runAgain).Submit("Propose", "reason=same here").WantAbsent("conflict")
+		openAs(w, "cy").WantAbsent("conflict").Submit("Approve").WantHTML("Done")
+		w.OpenPage("").WantAbsent("Waiting for approval")
+	}, requireApproval)
+}
+
+func TestARedriveCannotBypassAProposalThatThePaymentTookEffect(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		w.EditRecord("order-17", inDoubt)
+		w.Queue.AddDeadLetters("order-17")
+		previewRedrive(w).AsUser("bob").Submit("Propose", "reason="+unpaidReason)
+		approval := w.NewTab("cy", consoletest.AllPermissions).Get("deadletters").Submit("Preview the redrive")
+		proposePaid(w).WantHTML("in conflict", "bob proposes")
+		approval.Submit("Approve and redrive", "reason=fine").WantHTML("in conflict", paidReason)
+		wantSent(t, w, "[]")
+		w.OpenPage("deadletters").WantHTML("ann proposes", paidReason)
+
+		openAs(w, "ann").WantAbsent(">Approve<").Submit("Withdraw")
+		approval.Reload().WantHTML(paidReason, "withdrawn").Submit("Approve and redrive", "reason=ann misread it")
+		wantSent(t, w, "[order-17]")
+		w.OpenPage("").WantAbsent("Waiting for approval")
+	}, requireApproval)
+}
+
+func TestAnOpenProposalMakesOtherActionsNeedApproval(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		w.EditRecord("order-17", inDoubt)
+		proposePaid(w)
+		w.EditRecord("order-17", func(r *store.Record) { r.UnknownEffect = store.UnknownEffectNone })
+		w.Queue.AddDeadLetters("order-17")
+		receiveDeadLetters(w).AsUser("bob").WantAbsent("checked").Submit("Preview the redrive").
+			Submit("Propose", "reason=fixed").WantHTML("in conflict")
+		openAs(w, "cy").Click("The operation is no longer needed").Submit("Propose", "reason=old")
+		wantSent(t, w, "[]")
+		w.WantState(store.StateRetryable, "order-17")
+	}, requireApproval)
+}
