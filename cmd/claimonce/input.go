@@ -25,7 +25,8 @@ const (
 	maxSmallFileBytes = 16 << 20
 )
 
-const fileLimitsHelp = `Text files must be in UTF-8, or in UTF-16 with a byte order mark. Commands refuse input beyond these limits:
+const fileLimitsHelp = `Text files must be in UTF-8, or in UTF-16 with a byte order mark.
+Commands refuse input beyond these limits:
   a key list                             512 MiB
   a statement                            2 GiB
   an export to import                    64 GiB

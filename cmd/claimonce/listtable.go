@@ -1,8 +1,12 @@
 package main
 
 import (
+	"bufio"
+	"bytes"
 	"cmp"
+	"compress/flate"
 	"fmt"
+	"math"
 	"strings"
 	"unicode/utf8"
 
@@ -25,20 +29,23 @@ const (
 
 // A listTable collects the output of the list command, whose columns and widths depend on all of its records.
 //
-// It keeps only one string for each record, because a list can have hundreds of thousands. [printColumns] would need
-// several times as much memory.
+// It keeps only their text, compressed, because a list can have hundreds of thousands of similar rows. [printColumns]
+// would need many times as much memory.
 type listTable struct {
 	*app
 
-	rows   []string // sanitized cells, separated by tabs
-	widths [listColumns]int
+	rows       *flate.Writer // takes a line for each record: its sanitized cells, separated by tabs
+	compressed bytes.Buffer
+	widths     [listColumns]int
 
 	hasWaiting, hasGroups, hasLabels bool
 	firstWithGroup                   map[string]store.Record // by operation name
 }
 
 func (a *app) newListTable() *listTable {
-	return &listTable{app: a, firstWithGroup: map[string]store.Record{}}
+	t := &listTable{app: a, firstWithGroup: map[string]store.Record{}}
+	t.rows, _ = flate.NewWriter(&t.compressed, flate.BestSpeed) // It fails only for an invalid level.
+	return t
 }
 
 func (t *listTable) add(rec store.Record) {
@@ -52,7 +59,7 @@ func (t *listTable) add(rec store.Record) {
 		t.hasGroups = t.client.ReconcileGroupsMatter(first, rec)
 	}
 	tenant, operation, key := keyTableCells(rec.Key)
-	t.rows = append(t.rows, t.measureRow([listColumns]string{
+	fmt.Fprintln(t.rows, t.measureRow([listColumns]string{
 		tenantColumn: tenant, operationColumn: operation, keyColumn: key,
 		stateColumn:  withCompletedSteps(t.client.StatusText(rec), rec),
 		ageColumn:    formatAge(t.now(), triage.WaitingSince(rec, t.now())),
@@ -71,7 +78,10 @@ func (t *listTable) measureRow(cells [listColumns]string) string {
 	return strings.Join(cells[:], "\t")
 }
 
-func (t *listTable) print() {
+func (t *listTable) print() error {
+	if err := t.rows.Close(); err != nil {
+		return err
+	}
 	ageHeading := "AGE"
 	if t.hasWaiting {
 		ageHeading = "WAITING"
@@ -79,9 +89,12 @@ func (t *listTable) print() {
 	t.printRow(t.measureRow([listColumns]string{
 		"TENANT", "OPERATION", "KEY", "STATE", ageHeading, "RECONCILE GROUP", "LABELS", "REASON",
 	}))
-	for _, row := range t.rows {
-		t.printRow(row)
+	rows := bufio.NewScanner(flate.NewReader(&t.compressed))
+	rows.Buffer(nil, math.MaxInt)
+	for rows.Scan() {
+		t.printRow(rows.Text())
 	}
+	return rows.Err()
 }
 
 func (t *listTable) printRow(row string) {
