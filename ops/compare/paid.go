@@ -1,6 +1,7 @@
 package compare
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -60,8 +61,7 @@ type PartialOperation struct {
 // providers. If a line that may relate to an operation has no [LineStatus], FindPaid returns an empty report and
 // [ErrInconclusive].
 func FindPaid(ops []RequestedOperation, lines []StatementLine) (PaymentReport, error) {
-	booked := make([][][]lineKeyMatch, len(ops)) // matching lines, indexed by operation and step
-	for i, op := range ops {
+	for _, op := range ops {
 		if slices.ContainsFunc(op.Steps, op.isCompensation) {
 			return PaymentReport{}, fmt.Errorf("compare: the operation %v lists a step in both Steps and Compensations",
 				op.Key)
@@ -70,24 +70,16 @@ func FindPaid(ops []RequestedOperation, lines []StatementLine) (PaymentReport, e
 		if len(op.Steps) == 0 {
 			return PaymentReport{}, fmt.Errorf("compare: the operation %v has no steps; list all of its steps", op.Key)
 		}
-		booked[i] = make([][]lineKeyMatch, len(op.allSteps()))
 	}
 	idx := newStatementIndex(checkSignsAcrossStatements(lines))
-	// A step's key also depends on counters that some retries increment. Those were lost with the record, so try the
-	// most likely values first, and continue only while some line with a key is still unmatched.
-	for _, search := range keySearchRanges() {
-		if idx.unmatchedKeyLines == 0 {
-			break
-		}
-		for i, op := range ops {
-			for j, step := range op.allSteps() {
-				booked[i][j] = append(booked[i][j], idx.matchKeys(op.Key, step, keyEpochAndGeneration{}, search)...)
-			}
-		}
-	}
+	matches := idx.matchRequestedSteps(ops)
 	var p PaymentReport
 	for i, op := range ops {
-		p.classifyOperation(op, booked[i], idx)
+		booked := make([][]lineKeyMatch, len(op.allSteps()))
+		for ; len(matches) > 0 && int(matches[0].op) == i; matches = matches[1:] {
+			booked[matches[0].step] = append(booked[matches[0].step], matches[0].lineKeyMatch)
+		}
+		p.classifyOperation(op, booked, idx)
 	}
 	// Treat a line without a downstream key as unrelated only if other lines in its file have keys. If the file omits
 	// keys altogether, the line may be one of our payments.
@@ -99,6 +91,35 @@ func FindPaid(ops []RequestedOperation, lines []StatementLine) (PaymentReport, e
 		return PaymentReport{}, &inconclusiveError{problems, unclassified}
 	}
 	return p, nil
+}
+
+// A requestedStepMatch is a line with the key of a requested operation's step. One list of these takes a quarter of the
+// memory of a list for each step.
+type requestedStepMatch struct {
+	lineKeyMatch
+
+	op, step int32 // indexes into the operations and their allSteps
+}
+
+// matchRequestedSteps returns the lines that contain the keys of ops, sorted by operation.
+func (idx *statementIndex) matchRequestedSteps(ops []RequestedOperation) []requestedStepMatch {
+	matches := make([]requestedStepMatch, 0, idx.unmatchedKeyLines)
+	// A step's key also depends on counters that some retries increment. Those were lost with the record, so try the
+	// most likely values first, and continue only while some line with a key is still unmatched.
+	for _, search := range keySearchRanges() {
+		if idx.unmatchedKeyLines == 0 {
+			break
+		}
+		for i, op := range ops {
+			for j, step := range op.allSteps() {
+				for _, m := range idx.matchKeys(op.Key, step, keyEpochAndGeneration{}, search) {
+					matches = append(matches, requestedStepMatch{m, int32(i), int32(j)})
+				}
+			}
+		}
+	}
+	slices.SortFunc(matches, func(a, b requestedStepMatch) int { return cmp.Compare(a.op, b.op) })
+	return matches
 }
 
 func (p *PaymentReport) classifyOperation(op RequestedOperation, booked [][]lineKeyMatch, idx *statementIndex) {

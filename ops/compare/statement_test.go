@@ -101,3 +101,20 @@ func TestReadStatementAsksForCSVInsteadOfAnotherFormat(t *testing.T) {
 		t.Errorf("a title that resembles XML: got %v, want no error", err)
 	}
 }
+
+func TestWildcardDoesNotCoverARespellingOfAFailure(t *testing.T) {
+	t.Parallel()
+	statuses := map[string]compare.LineStatus{
+		"betrag=*": compare.LinePaid, "betrag=Rückgabe": compare.LineReturned, "betrag=退款": compare.LineReturned,
+		"betrag=R1": compare.LineDeclined,
+	}
+	for cell, want := range map[string]bool{
+		"Rückgabe.": false, "RUCKGABE": false, "Ru\u0308ckgabe": false, "R?ckgabe": false, "R\uFFFDckgabe": false,
+		"RÃ¼ckgabe": false, "Rück-gabe": false, "Ｒüｃｋｇａｂｅ": false, "退款。": false,
+		"Übertrag": true, "Rücklage": true, "支出": true, "R2": true, "": true,
+	} {
+		if got := statusOfCell(cell, statuses) == compare.LinePaid; got != want {
+			t.Errorf("%q is paid: got %t, want %t", cell, got, want)
+		}
+	}
+}

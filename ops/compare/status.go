@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 
 	"github.com/claimonce/claimonce/internal/stdext/csvtable"
@@ -86,13 +87,41 @@ func (r statusRules) statusOf(column, cell string) (string, LineStatus) {
 		return sign, status
 	}
 	unclearSign := bySign && isAmount && sign != positive && sign != negative
-	if status, ok := r[column][wildcardValue]; ok && !unclearSign && !isFailureStatusText(column, value) {
-		return wildcardValue, status
+	if !unclearSign && r.wildcardCovers(column, value) {
+		return wildcardValue, LinePaid
 	}
 	if isAmount && holdsAmounts {
 		return sign, lineUnclassified
 	}
 	return value, lineUnclassified
+}
+
+// wildcardCovers reports whether "*" marks an unlisted value as paid, which it must not do if the value may be a failure.
+func (r statusRules) wildcardCovers(column, value string) bool {
+	if _, ok := r[column][wildcardValue]; !ok || isFailureStatusText(column, value) {
+		return false
+	}
+	for listed, status := range r[column] {
+		if (status == LineDeclined || status == LineReturned) && mayBeSameWord(listed, value) {
+			return false
+		}
+	}
+	return true
+}
+
+// mayBeSameWord reports whether a and b differ only in punctuation, or in letters that exports often respell: an
+// accented Latin letter may lose its accent, or turn into a question mark.
+func mayBeSameWord(a, b string) bool {
+	isUnstable := func(r rune) bool {
+		return r == '?' || r == utf8.RuneError || r >= utf8.RuneSelf && unicode.Is(unicode.Latin, r)
+	}
+	letters := func(text string) []rune {
+		return slices.DeleteFunc([]rune(text), func(r rune) bool {
+			return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !isUnstable(r)
+		})
+	}
+	mayBeSame := func(x, y rune) bool { return x == y || isUnstable(x) || isUnstable(y) }
+	return slices.EqualFunc(letters(a), letters(b), mayBeSame)
 }
 
 func isAmountColumn(column string) bool {
