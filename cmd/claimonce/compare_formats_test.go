@@ -37,7 +37,10 @@ func TestCompareNeedsNoFlagForAmountsWithOneSign(t *testing.T) {
 		{"both signs", positive + back, nightly, exitRejected, `"amount=positive" (line 2 of -), "amount=negative"`},
 		{"both signs, classified", positive + back, nightly + signs, exitDiscrepancies, "returned "},
 		{"an unclear sign", positive + "9,,▲1.50,paid\n", restored, exitRejected, "amount=positive"},
-		{"only a wildcard", strings.Replace(positive, "status", "x", 1), twoDays + " --paid x=*", exitRejected, "amount="},
+		{
+			"only a wildcard", strings.Replace(positive, "status", "note", 1), twoDays + " --paid note=*", exitRejected,
+			"amount=positive",
+		},
 		{
 			"refunded amounts", strings.Replace(positive, "amount", "amount refunded", 1), nightly, exitRejected,
 			"amount refunded=positive",

@@ -52,8 +52,9 @@ func amountSign(cell string) (sign string, ok bool) {
 }
 
 func dropCurrency(word string) string {
+	isCurrency := func(word string) bool { return strings.Contains(currencies, " "+word+" ") }
 	word = strings.TrimSuffix(word, ".")
-	if strings.Contains(currencies, " "+word+" ") || strings.Contains(currencies, " "+strings.TrimSuffix(word, "$")+" ") {
+	if isCurrency(word) || isCurrency(strings.TrimSuffix(word, "$")) {
 		return ""
 	}
 	return word
@@ -114,7 +115,8 @@ func unclassifySigns(lines []StatementLine) {
 // reliesOnOneSign reports whether the line has an unlisted sign that the caller has yet to be asked about.
 func (l StatementLine) reliesOnOneSign() bool {
 	meta := l.metadata()
-	return l.Status != LineIgnored && l.Status != LineReturned && !strings.HasSuffix(meta.statusCells, meta.unlistedSigns)
+	asked := strings.HasSuffix(meta.statusCells, meta.unlistedSigns)
+	return !asked && l.Status != LineIgnored && l.Status != LineReturned
 }
 
 // checkSignsAcrossStatements returns the lines to compare. [ReadStatement] sees only one statement, so it can't notice

@@ -10,7 +10,8 @@ import (
 // statusOfCell returns the status of a line whose column Betrag holds cell.
 func statusOfCell(cell string, statuses map[string]compare.LineStatus) compare.LineStatus {
 	text := strings.NewReader("id;Betrag\n1;" + cell + "\n")
-	return must(compare.ReadStatement("bank.csv", text, compare.StatementColumns{ID: "id", Statuses: statuses}))[0].Status
+	columns := compare.StatementColumns{ID: "id", Statuses: statuses}
+	return must(compare.ReadStatement("bank.csv", text, columns))[0].Status
 }
 
 func TestAmountMatchesOnlyItsOwnSign(t *testing.T) {

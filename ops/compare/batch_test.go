@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"runtime"
-	"slices"
 	"testing"
 	"time"
 
@@ -55,7 +54,8 @@ func TestLinesOfABatchAreMatchedByKey(t *testing.T) {
 		})},
 		{"a decline names only the batch", "", inBatch(func(d *fixture) {
 			d.gap = unattributed
-			d.Lines = append(d.Lines, compare.StatementLine{Reference: "Rejected " + batchID, Status: compare.LineDeclined})
+			decline := compare.StatementLine{Reference: "Rejected " + batchID, Status: compare.LineDeclined}
+			d.Lines = append(d.Lines, decline)
 		})},
 		{"one is declined in a small batch", "returned 0 pay batch_7", func(d *fixture) {
 			d.refundInBatch(3)
@@ -73,12 +73,14 @@ func TestLinesOfABatchAreMatchedByKey(t *testing.T) {
 
 func TestFindPaidIsInconclusiveIfAReturnNamesOnlyTheBatch(t *testing.T) {
 	t.Parallel()
-	ops, lines := paidRefunds(30, func(int) string { return batchID })
+	ops, lines := paidRefunds(30, sharedID)
 	lines = append(lines, compare.StatementLine{ID: batchID, Status: compare.LineReturned})
 	if got, err := compare.FindPaid(ops, lines); err == nil {
 		t.Errorf("got %+v, want an error", got)
 	}
 }
+
+func sharedID(int) string { return batchID }
 
 func paidRefunds(count int, id func(n int) string) (ops []compare.RequestedOperation, lines []compare.StatementLine) {
 	for n := range count {
@@ -110,10 +112,10 @@ func TestWorkGrowsLinearlyWithTheStatement(t *testing.T) {
 			lines[n].Reference = lines[0].Reference
 			lines[n].Status = statuses[n%len(statuses)]
 		}
-		return findPaid(slices.Clip(ops[:1]), lines)
+		return findPaid(ops[:1], lines)
 	}
 	for name, work := range map[string]func(lines int) uint64{
-		"one id":                 func(n int) uint64 { return findPaid(paidRefunds(n, func(int) string { return batchID })) },
+		"one id":                 func(n int) uint64 { return findPaid(paidRefunds(n, sharedID)) },
 		"one key":                func(n int) uint64 { return oneKey(n, compare.LinePaid) },
 		"one key, with declines": func(n int) uint64 { return oneKey(n, compare.LinePaid, compare.LineDeclined) },
 		"one id in the records too": func(n int) (work uint64) {
@@ -126,7 +128,7 @@ func TestWorkGrowsLinearlyWithTheStatement(t *testing.T) {
 		},
 	} {
 		if small, large := work(100), work(1000); large > 20*small {
-			t.Errorf("%s: got %d bytes for 100 lines and %d for 1,000, want about ten times as many", name, small, large)
+			t.Errorf("%s: got %d bytes for 100 lines and %d for 1,000, want linear growth", name, small, large)
 		}
 	}
 }

@@ -24,7 +24,8 @@ var (
 			`(status|state|result|type|event code|debit or credit|direction|reporting_category)$`)
 	amountColumnPattern         = regexp.MustCompile(`^(amount|debit|gross( in .*|[ _]amount)?)$`)
 	reversedAmountColumnPattern = regexp.MustCompile(`^((refunded|reversed)[ _]amount|amount[ _](refunded|reversed))$`)
-	failureWordPattern          = regexp.MustCompile(`void|rever[st]|return|chargeback|cancel|declin|denied|fail|reject|refus`)
+
+	failureWordPattern = regexp.MustCompile(`void|rever[st]|return|chargeback|cancel|declin|denied|fail|reject|refus`)
 )
 
 // statusRules holds the caller's statuses by folded column and value.
@@ -96,7 +97,7 @@ func (r statusRules) statusOf(column, cell string) (string, LineStatus) {
 	return value, lineUnclassified
 }
 
-// wildcardCovers reports whether "*" marks an unlisted value as paid, which it must not do if the value may be a failure.
+// wildcardCovers reports whether "*" marks an unlisted value as paid. It never covers a possible failure.
 func (r statusRules) wildcardCovers(column, value string) bool {
 	if _, ok := r[column][wildcardValue]; !ok || isFailureStatusText(column, value) {
 		return false
