@@ -34,7 +34,7 @@ func TestNewGroupIsRefusedOnlyIfTheWorkerMayDescribeTheOldOne(t *testing.T) {
 	basetest.Must(t, created[0].Err)
 	s.await("the worker is refused", func() bool { return errors.Is(s.checkPaymentWorker(), queue.ErrMisconfigured) })
 	wantPresent(t, s.checkPaymentWorker().Error(), old)
-	s.run("worker", "doctor --as-worker --group "+s.group, 0, old, "--to-earliest")
+	s.run("worker", "doctor --as-worker --group "+s.group, exitFailed, old, "--to-earliest")
 }
 
 func (c *cluster) produceOldRecordReadBy(group string) {
