@@ -46,7 +46,7 @@ func TestStuckPaymentIsLoggedEveryMinuteAfterARestart(t *testing.T) {
 	})
 }
 
-// Four operations fail, which is too few for a burst, and the first two are tolerated.
+// Four operations fail, which is no burst because another one succeeds, and the first two are tolerated.
 func TestEachFailingOperationIsLoggedOnce(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -68,8 +68,17 @@ func TestEachFailingOperationIsLoggedOnce(t *testing.T) {
 					sendTo(s.queue, fmt.Sprint("refund-", i), `{}`)
 				}
 				log := &logBuffer{}
-				_, stop := s.start(failingConfig(reconcile.Lookup(c.maxLatency, s.bank.lookup), c.err, log))
+				cfg := failingConfig(reconcile.Lookup(c.maxLatency, s.bank.lookup), c.err, log)
+				cfg.Handler = consumer.Call(func(ctx context.Context, _ string, _ payment) (string, error) {
+					if consumer.KeyFromContext(ctx).ID == "healthy" {
+						return "paid", nil
+					}
+					return "", c.err
+				})
+				_, stop := s.start(cfg)
 				defer stop()
+				elapse(time.Second)
+				sendTo(s.queue, "healthy", `{}`)
 				elapse(3 * time.Minute)
 				wantLines(t, log, failingLine, 0)
 				elapse(22 * time.Minute)

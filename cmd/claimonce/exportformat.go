@@ -232,7 +232,21 @@ func (e *exportCmd) buildCSVRow(line exportLine, step stepJSON) *csvRow {
 	if e.withResult {
 		row.add("messages", messagesCell(line.Messages))
 	}
+	row.add("history", historyCell(line.Events))
 	return row
+}
+
+// historyCell puts each entry on a line of its own.
+func historyCell(events []historyEntryJSON) string {
+	var entries []store.HistoryEntry
+	for _, e := range events {
+		entries = append(entries, store.HistoryEntry(e))
+	}
+	var lines []string
+	for _, line := range triage.DescribeHistory(entries) {
+		lines = append(lines, strings.TrimSpace(spreadsheetTime(line.At)+" "+sanitizeForTerminal(line.String())))
+	}
+	return strings.Join(lines, "\n")
 }
 
 func (e *exportCmd) addStepColumns(row *csvRow, step stepJSON) {

@@ -115,12 +115,12 @@ func TestHistoryShowsAnOperatorsDecision(t *testing.T) {
 		b.redriveAll(0)
 		b.wantHistory("order-1",
 			"T1 the attempt of T1 failed in the step refund, and may have taken effect: 502",
-			"T2 ann allowed a retry: ticket-7",
+			"T2 the operator ann allowed a retry: ticket-7",
 			"T3 the step refund took effect in the attempt of T3")
 	})
 }
 
-func TestExportWithAHistoryCanBeImported(t *testing.T) {
+func TestExportShowsTheHistoryAndCanBeImported(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		b.useLookup()
 		b.payWithinAnHour(errResponseLost)
@@ -129,6 +129,10 @@ func TestExportWithAHistoryCanBeImported(t *testing.T) {
 		export, err := os.ReadFile(path)
 		basetest.Must(t, err)
 		wantTexts(t, string(export), `"events":[{"at":`, `"event":"lookup_found"`)
+		b.exec("export "+path+".csv", 0)
+		export, err = os.ReadFile(path + ".csv")
+		basetest.Must(t, err)
+		wantTexts(t, string(export), ",history\n", " a lookup found that the step refund took effect")
 		b.loseRecord("order-1")
 		b.exec("import --skip-name-check --reason restore --yes "+path, 0)
 		b.order("order-1", 1200)

@@ -51,6 +51,7 @@ func describeHistoryEntry(e store.HistoryEntry) string {
 	default:
 		tookEffect += " in " + attempt
 	}
+	operator := "the operator " + e.Operator
 	return cmp.Or(map[string]string{
 		rules.HistoryFailed:      attempt + " failed" + inStep,
 		rules.HistoryUnavailable: attempt + " found the provider unavailable",
@@ -66,10 +67,10 @@ func describeHistoryEntry(e store.HistoryEntry) string {
 		rules.HistoryHeld:         "the retry was held until the provider's search had caught up after an outage",
 		rules.HistorySameKey:      subject + " could run again with the same downstream key",
 
-		rules.HistoryResolved:        e.Operator + " recorded that " + tookEffect,
-		rules.HistoryRetryAllowed:    e.Operator + " allowed a retry",
-		rules.HistoryTerminated:      e.Operator + " terminated the operation",
-		rules.HistoryCorrected:       e.Operator + " replaced the result",
-		rules.HistoryMessagesDropped: e.Operator + " dropped the unsent messages",
+		rules.HistoryResolved:        operator + " recorded that " + tookEffect,
+		rules.HistoryRetryAllowed:    operator + " allowed a retry",
+		rules.HistoryTerminated:      operator + " terminated the operation",
+		rules.HistoryCorrected:       operator + " replaced the result",
+		rules.HistoryMessagesDropped: operator + " dropped the unsent messages",
 	}[e.Event], fmt.Sprintf("a later release recorded %q", e.Event))
 }
