@@ -125,7 +125,7 @@ func TestExportShowsTheHistoryAndCanBeImported(t *testing.T) {
 		b.useLookup()
 		b.payWithinAnHour(errResponseLost)
 		path := filepath.Join(t.TempDir(), "refunds.jsonl")
-		b.exec("export -o refund "+path, 0)
+		b.exec("export -o refund --unfinished "+path, 0)
 		export, err := os.ReadFile(path)
 		basetest.Must(t, err)
 		wantTexts(t, string(export), `"events":[{"at":`, `"event":"lookup_found"`)
