@@ -166,7 +166,7 @@ func findHeader(text string, columns []string) (headerLocation, error) {
 	offset := 0
 	for line := range strings.Lines(text) {
 		for _, separator := range separators {
-			quotes := quoteScanner{separator: byte(separator)}
+			quotes := quoteScanner{separator: string(separator)[0]}
 			cells, err := newReader(bytes.NewReader(quotes.unwrapFormulas([]byte(line))), separator).Read()
 			if err == nil && columnIndexes(cells, columns) != nil {
 				return headerLocation{offset: offset, separator: separator}, nil
