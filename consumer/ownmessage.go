@@ -7,15 +7,13 @@ import (
 	"slices"
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/broker/attrtext"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/internal/broker/reconcilegroup"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
 )
-
-// senderKeyAttribute is set by the SQS and Kafka senders to the key of the operation that sent an outbox message.
-const senderKeyAttribute = "Operation-Key"
 
 // deadLetterOwnMessage returns the settlement for a message that would be skipped because of the record that sent it.
 func (t *deliveryTask) deadLetterOwnMessage() queue.Settlement {
@@ -33,7 +31,7 @@ func (t *deliveryTask) wasSentBy(rec *store.Record) bool {
 		value, _, _ := m.Attribute(name)
 		return value
 	}
-	if rec.Result == nil || len(rec.Result.OutboxMessages) == 0 || attribute(senderKeyAttribute) != rec.Key.ID {
+	if rec.Result == nil || len(rec.Result.OutboxMessages) == 0 || attribute(attrtext.SenderKey) != rec.Key.ID {
 		return false
 	}
 	queueName, _ := reconcilegroup.SQSQueueName(t.route.cfg.Source.Describe().Name)

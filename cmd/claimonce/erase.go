@@ -216,7 +216,8 @@ func (e *eraseCmd) preview(plan []triage.EraseItem) {
 
 func (e *eraseCmd) printPlanRows(items []triage.EraseItem) {
 	actions := map[triage.EraseStatus]string{
-		triage.ErasePlanned: "erase", triage.EraseUnchanged: "none", triage.EraseSkipped: "skip",
+		triage.ErasePlanned: "erase", triage.EraseDone: "none", triage.EraseUnchanged: "none",
+		triage.EraseSkipped: "skip",
 	}
 	printColumns(e.stdout, func(line func(...string)) {
 		line("PLAN", "TENANT", "OPERATION", "KEY", "STATE", "REASON")

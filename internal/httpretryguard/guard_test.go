@@ -68,6 +68,7 @@ func TestSecondRequestIsBlockedUnlessOneFetchesCloudCredentials(t *testing.T) {
 		{"sts-fips.us-gov-west-1.amazonaws.com", "bank.test", true},
 		{"sts.cn-north-1.amazonaws.com.cn", "bank.test", true},
 		{"sts.eu-west-1.api.aws", "bank.test", true},
+		{"sts.eusc-de-east-1.amazonaws.eu", "bank.test", true},
 		{"169.254.169.254", "169.254.169.254", true},
 		{"[fd00:ec2::23]", "[fd00:ec2::23]", true},
 	} {

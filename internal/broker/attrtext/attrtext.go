@@ -8,6 +8,9 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
+// SenderKey is the attribute in which an outbox message carries the key of the operation that sent it.
+const SenderKey = "Operation-Key"
+
 // Describe returns "header NAME" if m came from Kafka, and "attribute NAME" otherwise.
 func Describe(m *queue.Message, name string) string {
 	if m.Topic != "" {

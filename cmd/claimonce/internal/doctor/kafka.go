@@ -91,6 +91,9 @@ func (c *checker) checkKafka(ctx context.Context) {
 	}
 	c.checkSharedTopics(ctx, client)
 	if c.AsWorker {
+		_, _, err := client.ProducerID(ctx)
+		c.addErrorFindingIf(!hasFailed && errors.Is(err, kerr.ClusterAuthorizationFailed),
+			"the broker refuses a producer id, so the worker cannot write dead letters", kafkatopic.ProducerIDAdvice)
 		c.markChecked("the worker's ACLs if the broker reports them")
 	} else {
 		c.Skipped = append(c.Skipped, "the worker's ACLs (--as-worker)")
