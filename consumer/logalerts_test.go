@@ -46,7 +46,7 @@ func TestStuckPaymentIsLoggedEveryMinuteAfterARestart(t *testing.T) {
 	})
 }
 
-// Four operations fail, which is no burst because another one succeeds, and the first two are tolerated.
+// Four operations fail, which is no burst because others succeed, and the first two are tolerated.
 func TestEachFailingOperationIsLoggedOnce(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -70,18 +70,20 @@ func TestEachFailingOperationIsLoggedOnce(t *testing.T) {
 				log := &logBuffer{}
 				cfg := failingConfig(reconcile.Lookup(c.maxLatency, s.bank.lookup), c.err, log)
 				cfg.Handler = consumer.Call(func(ctx context.Context, _ string, _ payment) (string, error) {
-					if consumer.KeyFromContext(ctx).ID == "healthy" {
+					if strings.HasPrefix(consumer.KeyFromContext(ctx).ID, "healthy") {
 						return "paid", nil
 					}
 					return "", c.err
 				})
 				_, stop := s.start(cfg)
 				defer stop()
-				elapse(time.Second)
-				sendTo(s.queue, "healthy", `{}`)
-				elapse(3 * time.Minute)
-				wantLines(t, log, failingLine, 0)
-				elapse(22 * time.Minute)
+				for minute := range 25 {
+					sendTo(s.queue, fmt.Sprint("healthy-", minute), `{}`)
+					if minute == 3 {
+						wantLines(t, log, failingLine, 0)
+					}
+					elapse(time.Minute)
+				}
 				wantLines(t, log, failingLine, c.want)
 			})
 		})

@@ -25,8 +25,9 @@ import (
 // runAWSCommand makes the calls that the AWS CLI would make for the command in text.
 func (h *harness) runAWSCommand(text string) {
 	h.t.Helper()
-	match := regexp.MustCompile(`aws sqs create-queue --region \S+ --queue-name (\S+) --attributes (\S+) && ` +
-		`aws sqs set-queue-attributes --region \S+ --queue-url (\S+) --attributes '(.+)'$`).FindStringSubmatch(text)
+	const target = ` --region \S+ --endpoint-url http://[^/ ]+ ` // The queue is an emulator's.
+	match := regexp.MustCompile(`aws sqs create-queue` + target + `--queue-name (\S+) --attributes (\S+) && ` +
+		`aws sqs set-queue-attributes` + target + `--queue-url (\S+) --attributes '(.+)'$`).FindStringSubmatch(text)
 	if match == nil {
 		h.t.Fatalf("got %q, want a command at its end", text)
 	}

@@ -80,6 +80,9 @@ func (e *exportCmd) buildLine(ctx context.Context, rec store.Record) exportLine 
 		line.Result = &exportedResult{exportedBody: exportedBody{OmittedReason: "imported"}}
 	}
 	if !e.withResult {
+		for i := range line.Events { // An error can quote the request, even if the operation succeeded in the end.
+			line.Events[i].Text = ""
+		}
 		return line
 	}
 	line.Steps = stepsToJSON(e.client.DescribeStepsWithIDs(rec))

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -102,7 +101,7 @@ func TestHistoryShowsTheStartAndEndOfAnOutage(t *testing.T) {
 			"T1 the attempt of T1 found the provider unavailable: 503",
 			"entries omitted here: 10",
 			"T2 the attempt of T2 found the provider unavailable: 503",
-			"T3 the operation took effect in the attempt of T3")
+			"T3 the attempt of T3 finished the operation")
 	})
 }
 
@@ -126,13 +125,13 @@ func TestExportShowsTheHistoryAndCanBeImported(t *testing.T) {
 		b.payWithinAnHour(errResponseLost)
 		path := filepath.Join(t.TempDir(), "refunds.jsonl")
 		b.exec("export -o refund --unfinished "+path, 0)
-		export, err := os.ReadFile(path)
-		basetest.Must(t, err)
-		wantTexts(t, string(export), `"events":[{"at":`, `"event":"lookup_found"`)
+		wantTexts(t, readFile(t, path), `"events":[{"at":`, `"event":"lookup_found"`)
 		b.exec("export "+path+".csv", 0)
-		export, err = os.ReadFile(path + ".csv")
-		basetest.Must(t, err)
-		wantTexts(t, string(export), ",history\n", " a lookup found that the step refund took effect")
+		export := readFile(t, path+".csv")
+		wantTexts(t, export, ",history\n", " a lookup found that the step refund took effect")
+		basetest.WantEqual(t, "an error without --result", strings.Contains(export, "was lost"), false)
+		b.exec("export --result "+path+".full.csv", 0)
+		wantTexts(t, readFile(t, path+".full.csv"), errResponseLost.Error())
 		b.loseRecord("order-1")
 		b.exec("import --skip-name-check --reason restore --yes "+path, 0)
 		b.order("order-1", 1200)
@@ -148,6 +147,6 @@ func TestRedactErrorsKeepsErrorTextOutOfTheHistory(t *testing.T) {
 		}
 		b.payWithinAnHour(dedupe.NotCommitted(errors.New("no card for Jane Roe")), nil)
 		b.wantHistory("order-1",
-			"T1 the attempt of T1 failed: hidden by RedactErrors", "T2 the operation took effect in the attempt of T2")
+			"T1 the attempt of T1 failed: hidden by RedactErrors", "T2 the attempt of T2 finished the operation")
 	})
 }

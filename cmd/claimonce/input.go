@@ -28,7 +28,7 @@ const (
 const fileLimitsHelp = `Text files must be in UTF-8, or in UTF-16 with a byte order mark.
 Commands refuse input beyond these limits:
   a key list                             512 MiB
-  a statement                            2 GiB
+  a statement                            2 GiB and five million lines
   an export to import                    64 GiB
   a result                               256 KiB
   a TLS file or an export's checkpoint   16 MiB

@@ -24,6 +24,7 @@ func TestProbeEndsAHoldEvenIfAnotherGroupRetriesIt(t *testing.T) {
 func TestRefundsThatOweNothingDoNotProlongAHold(t *testing.T) {
 	t.Parallel()
 	withOutage(t, lookupRecovery, func(o *outage) {
+		pay(o.t, o.client, o.bank, "before the outage")
 		for id := range burstSize {
 			makeUnknown(o.t, o.client, id)
 			time.Sleep(15 * time.Second)
@@ -33,6 +34,6 @@ func TestRefundsThatOweNothingDoNotProlongAHold(t *testing.T) {
 		}
 		pay(o.t, o.client, o.bank, "after the outage")
 		o.run(15 * time.Minute)
-		basetest.WantEqual(o.t, "payments", o.bank.payments(), burstSize+1)
+		basetest.WantEqual(o.t, "payments", o.bank.payments(), burstSize+2)
 	})
 }

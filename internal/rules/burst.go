@@ -37,6 +37,8 @@ type Burst struct {
 	Refuted []time.Time `json:"refuted,omitzero"` // the At of each probe for which another payment was found
 
 	Probes []time.Time `json:"probes,omitzero"` // when each probe since FailedAt was released
+
+	HasIDs bool `json:"has_ids,omitzero"` // the step has returned an id other than its downstream key
 }
 
 // A Control is a call that is known to have succeeded, so a search that has caught up must find it.
@@ -104,6 +106,7 @@ func (b Burst) Merge(other Burst, p Pace) Burst {
 	b.ShownDuring = later(b.ShownDuring, other.ShownDuring)
 	b.Shown = later(b.Shown, other.Shown)
 	b.Cleared = later(b.Cleared, other.Cleared)
+	b.HasIDs = b.HasIDs || other.HasIDs
 	b.Refuted = timesSince(b.Since, maxControls, b.Refuted, other.Refuted)
 
 	b.During = lastN(controlsAfter(b.Since, b.During, other.During), maxControls)

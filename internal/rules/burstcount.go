@@ -37,7 +37,8 @@ type BurstCounter struct {
 
 	counted    [2 * minBurstSize]store.Key // the latest payments with unknown outcomes, newest first
 	answeredAt time.Time                   // the last call whose outcome was known
-	inARow     int                         // how many payments have had unknown outcomes since then
+	inARow     int                         // how often another payment has had an unknown outcome since then
+	failedKey  store.Key                   // the last of those payments
 	candidate  Control                     // the last call, if it succeeded right after a failure
 }
 
@@ -46,8 +47,6 @@ type BurstCounter struct {
 type Attempt struct {
 	Claimed, Ended *store.Record // the record at the start and at the end
 	Unavailable    bool          // the handler returned dedupe.Unavailable
-	// SkippedProvider is true if a step seems to have succeeded without a request, as for a refund of zero cents.
-	SkippedProvider bool
 }
 
 // IsRetry reports whether an earlier attempt's outcome was unknown.
@@ -118,7 +117,7 @@ func (c *BurstCounter) countCall(now time.Time, p Pace) {
 		c.calls, c.unknown, c.halvedAt = c.calls/2, c.unknown/2, now
 	}
 	if c.unknown > 0 && now.Sub(c.countedAt) > p.Minutes(forgetAfter) {
-		c.unknown, c.run, c.inARow = 0, 0, 0
+		c.unknown, c.run = 0, 0
 	}
 	c.calls++
 }
@@ -135,13 +134,18 @@ func (c *BurstCounter) countUnknown(a Attempt, s store.Step, now time.Time, p Pa
 	isRepeat := a.IsRetry() && slices.ContainsFunc(a.Claimed.Steps, isSameStep)
 	// A quiet queue spreads its first attempts so thinly over the processes that each must count the others' too.
 	isNewHere := !slices.Contains(c.counted[:], a.Ended.Key)
-	// A few ordered groups never make enough calls for a burst. But if a retry fails, and since its first attempt this
-	// process has seen other payments fail and none succeed, every further retry could pay again.
-	isStalled := func() bool { return isRepeat && c.inARow > 1 && c.answeredAt.Before(a.Claimed.CreatedAt) }
-
 	included := c.Burst.Includes(a.Ended, p)
-	isProbe := included && c.Burst.IsOpen() && !a.wasVoided()
-	if isRepeat && (isProbe || !included && !isNewHere && !isStalled()) {
+	if isRepeat && included && c.Burst.IsOpen() && !a.wasVoided() { // It is a probe.
+		return c.noteFailure(a, false, now, p)
+	}
+	if c.inARow == 0 || a.Ended.Key != c.failedKey {
+		c.inARow++
+	}
+	c.failedKey = a.Ended.Key
+	// A few ordered groups never make enough calls for a burst. But if a retry fails while other payments fail too and
+	// none succeeds, every further retry could pay again.
+	isStalled := isRepeat && c.inARow > 1 && now.Sub(c.answeredAt) >= p.Minutes(quietPeriod)
+	if isRepeat && !included && !isNewHere && !isStalled {
 		return c.noteFailure(a, false, now, p)
 	}
 	copy(c.counted[1:], c.counted[:])
@@ -150,10 +154,7 @@ func (c *BurstCounter) countUnknown(a Attempt, s store.Step, now time.Time, p Pa
 	c.unknown++
 	c.run = min(c.run+runWeight, runThreshold)
 	c.countedAt = now
-	if isNewHere || c.inARow == 0 {
-		c.inARow++
-	}
-	changed = c.noteFailure(a, c.isBurst(now, p) || isStalled(), now, p)
+	changed = c.noteFailure(a, c.isBurst(now, p) || isStalled, now, p)
 	// A success between two failures almost certainly fell within the outage. Any other may have come just after it,
 	// and be followed by an ordinary, isolated failure.
 	if changed && c.candidate.Step != "" && !c.candidate.At.After(a.Claimed.Lease.ClaimedAt) {
@@ -185,6 +186,9 @@ func (c *BurstCounter) noteFailure(a Attempt, many bool, now time.Time, p Pace) 
 
 // countAnswer counts a call whose outcome is known. While no burst is open, it only adjusts the counts.
 func (c *BurstCounter) countAnswer(a Attempt, s store.Step, now time.Time, p Pace) (changed bool) {
+	if c.owedNothing(a.Ended, s) {
+		return false
+	}
 	c.countCall(now, p)
 	c.run = max(c.run-1, 0)
 	followsFailure := c.inARow > 0
@@ -197,7 +201,7 @@ func (c *BurstCounter) countAnswer(a Attempt, s store.Step, now time.Time, p Pac
 		Key: a.Ended.Key, Step: s.Name, At: a.Claimed.Lease.ClaimedAt,
 		IsRetry: slices.ContainsFunc(a.Claimed.Steps, wasUnknown),
 	}
-	if followsFailure && !control.IsRetry && !a.SkippedProvider {
+	if followsFailure && !control.IsRetry {
 		c.candidate = control
 	}
 	news, changed := c.Burst.newsOf(control, a.Claimed, p)
@@ -205,6 +209,18 @@ func (c *BurstCounter) countAnswer(a Attempt, s store.Step, now time.Time, p Pac
 		c.Learn(news, p)
 	}
 	return changed
+}
+
+// owedNothing reports whether s succeeded without calling the provider, as for a refund of zero cents, so that no
+// lookup can find it. docs/providers.md tells a step to return its downstream key in that case, but also if the
+// provider has no ids.
+func (c *BurstCounter) owedNothing(rec *store.Record, s store.Step) bool {
+	const keyLength = len("00000000-0000-4000-8000-000000000000") // Checking it first saves most calls a hash.
+	if len(s.ProviderID) == keyLength && s.ProviderID == rec.DownstreamKey(s.Name, rec.Downstream.VoidGeneration) {
+		return c.Burst.HasIDs
+	}
+	c.Burst.HasIDs = c.Burst.HasIDs || s.ProviderID != ""
+	return false
 }
 
 // newsOf returns the lists in which b needs a success of rec as a control, if any.

@@ -24,7 +24,7 @@ type countedProcess struct {
 //	.  a success                          x  an unknown outcome    f  the same in the step "fee"
 //	R  a payment from noon now succeeds   r  it is unknown again   u  Unavailable
 //	n  it is unknown in a new step        U  it finds the provider unavailable
-//	s  the first payment is unknown again z  a success that owed nothing
+//	s  the first payment is unknown again z  a success that returns its downstream key
 //	o  a payment of two minutes ago is unknown again
 //	-  no attempt, but three minutes pass
 func (p *countedProcess) play(script string) rules.Burst {
@@ -56,6 +56,7 @@ func (p *countedProcess) play(script string) rules.Burst {
 		switch c {
 		case '.', 'R', 'z':
 			ended.State, ended.Steps = store.StateCompleted, []store.Step{{Name: "pay/1", State: store.StepCompleted}}
+			ended.Steps[0].ProviderID = cmp.Or(map[rune]string{'z': ended.DownstreamKey("pay/1", 0)}[c], "re_1")
 		case 'x', 'r':
 			ended.State, ended.Steps = store.StateUnknown, []store.Step{{Name: "pay/1", State: store.StepUnknown}}
 		case 'n':
@@ -64,7 +65,6 @@ func (p *countedProcess) play(script string) rules.Burst {
 			ended.State, ended.Steps = store.StateUnknown, []store.Step{{Name: "fee", State: store.StepUnknown}}
 		}
 		attempt := rules.Attempt{Claimed: &claimed, Ended: &ended, Unavailable: c == 'u' || c == 'U'}
-		attempt.SkippedProvider = c == 'z'
 		p.counters.Count(attempt, p.now, pace)
 	}
 	return p.counters.Of("pay").Burst
@@ -92,16 +92,16 @@ func TestBurstNeedsFivePaymentsAndATenthOfTheCallsOrARun(t *testing.T) {
 	}
 }
 
-func TestFailedRetryIsABurstIfAnotherPaymentFailedAndNothingSucceededSinceItBegan(t *testing.T) {
+func TestFailedRetryIsABurstIfAnotherPaymentFailedAndNoneSucceedsForAWhile(t *testing.T) {
 	t.Parallel()
 	for script, want := range map[string]bool{
-		"xx-s":              true, // Two ordered groups make no other calls.
-		".-x-o":             true, // The first attempt was in another process.
-		"x-s-s":             false,
-		"xx.-s":             false,
-		".xo":               false, // Two failures in a row are common among thousands of calls.
-		"x-----------o-o-s": true,
-		"x-----------o":     false,
+		"xx-s":   true, // Two ordered groups make no other calls.
+		".-x-o":  true, // The first attempt was in another process.
+		"x-s-s":  false,
+		"xx.-s":  false,
+		".xo":    false, // Two failures in a row are common among thousands of calls.
+		"xx.-os": true,  // One answer in an outage only delays the burst.
+		"x.x-zs": true,
 	} {
 		if got := new(countedProcess).play(script).IsOpen(); got != want {
 			t.Errorf("%s: got a burst: %v, want %v", script, got, want)
@@ -124,7 +124,8 @@ func TestControlsAreTheSuccessesAroundTheEndOfTheBurst(t *testing.T) {
 	for script, want := range map[string]string{
 		"xxxxx....":      "[] [6 7 8] []",
 		"xxxxx.x.x..x.":  "[6 8] [13] []", // 10 and 11 may have come after the outage.
-		"xxxxxzxzx":      "[] [] []",      // No lookup can find them.
+		".xxxxxzxzxz":    "[] [] []",      // They owed nothing, so no lookup can find them.
+		"xxxxxzxzxz":     "[6 8] [10] []", // The provider has no ids.
 		"xxxxxR":         "[] [] []",      // The burst is not over, so this may be a healthy bank's retry.
 		"xxxxx.-R":       "[] [6] [7]",
 		"xxxxxf.":        "[] [7] []",

@@ -19,7 +19,7 @@ import (
 const OmittedErased = "erased"
 
 // erasedText replaces an error text. An empty one would mean that there was no error.
-const erasedText = "(erased)"
+const erasedText = "erased"
 
 // erase also accepts an expired record, because its data stays in the table until the record is deleted.
 func (m *stateMachine) erase() Decision {

@@ -21,6 +21,7 @@ const (
 	HistoryNotRetried      = "retry_refused"
 	HistoryExhausted       = "exhausted"
 	HistorySucceeded       = "succeeded"
+	HistoryFinished        = "finished"
 	HistoryFound           = "lookup_found"
 	HistoryNotFound        = "lookup_not_found"
 	HistoryLookupFailed    = "lookup_failed"
@@ -153,7 +154,7 @@ func (h historian) noteRetriedSteps() (noted bool) {
 			continue
 		}
 		if i := stepIndex(h.before.Steps, step.Name); i < 0 || h.before.Steps[i].State != store.StepCompleted {
-			h.addSuccess(step.Name)
+			h.addSuccess(HistorySucceeded, step.Name)
 			noted = true
 		}
 	}
@@ -161,16 +162,17 @@ func (h historian) noteRetriedSteps() (noted bool) {
 }
 
 // addSuccess notes the last attempt's success. A provider that deduplicates may only have replayed an earlier one.
-func (h historian) addSuccess(step string) {
+func (h historian) addSuccess(event, step string) {
 	h.add(store.HistoryEntry{
-		Event: HistorySucceeded, Step: step, AttemptAt: h.before.Lease.ClaimedAt,
+		Event: event, Step: step, AttemptAt: h.before.Lease.ClaimedAt,
 		OrEarlier: h.isRetry() && reliesOnDownstreamKey(h.before),
 	})
 }
 
+// noteCompletion does not claim a side effect, because the steps may have paid earlier or been declined.
 func (h historian) noteCompletion() {
 	if !h.noteRetriedSteps() && len(h.next.History) > 0 && h.before.State != store.StateCompleted {
-		h.addSuccess("")
+		h.addSuccess(HistoryFinished, "")
 	}
 }
 

@@ -84,8 +84,8 @@ func TestHistoryStaysNilIfNoAttemptFails(t *testing.T) {
 func TestHistoryDoesNotCreditARetryThatTheProviderMayHaveDeduplicated(t *testing.T) {
 	t.Parallel()
 	for cause, want := range map[rules.ReleaseCause]string{
-		rules.CausePlainError:   "outcome_unknown@0 LOST; succeeded@2 or earlier",
-		rules.CauseNotCommitted: "attempt_failed@0 LOST; succeeded@2",
+		rules.CausePlainError:   "outcome_unknown@0 LOST; finished@2 or earlier",
+		rules.CauseNotCommitted: "attempt_failed@0 LOST; finished@2",
 	} {
 		s := newStory(t, store.Rerun)
 		s.claim.HandlerKind = store.HandlerPlain
@@ -153,5 +153,15 @@ func TestHistoryOfASecretResultKeepsNoErrors(t *testing.T) {
 	s.claim.HandlerKind = store.HandlerPlain
 	s.apply(s.claim, releaseFor(rules.CauseNotCommitted, "cannot mail the token 1234"),
 		s.claim, rules.Complete{Owner: "own", Result: &store.Result{Replay: store.ReplayNever}})
-	s.want("attempt_failed@0; succeeded@2")
+	s.want("attempt_failed@0; finished@2")
+}
+
+func TestHistoryDoesNotCreditAStepToTheAttemptThatOnlyFinished(t *testing.T) {
+	t.Parallel()
+	s := newStory(t, store.RerunUnlessStarted)
+	s.claim.HandlerKind = store.HandlerSteps
+	failure := releaseFor(rules.CausePlainError, "the ledger is down")
+	failure.StepOutcomes = paidStep().StepOutcomes
+	s.apply(s.claim, rules.StartStep{Owner: "own", Step: key.Operation}, failure, s.claim, rules.Complete{Owner: "own"})
+	s.want("attempt_failed@0 THE LEDGER IS DOWN; finished@3")
 }

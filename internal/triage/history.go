@@ -41,13 +41,14 @@ func describeHistoryEntry(e store.HistoryEntry) string {
 		subject = "the step " + e.Step
 		inStep = " in " + subject
 	}
-	tookEffect := subject + " took effect"
+	tookEffect, finished := subject+" took effect", attempt+" finished the operation"
 	switch {
 	case e.AttemptAt.IsZero():
 	case e.Operator != "": // The operator may also have paid by hand.
 		tookEffect += ", after " + attempt
 	case e.OrEarlier:
 		tookEffect += " in " + attempt + " or an earlier one"
+		finished += ", but an earlier one may have had the effect"
 	default:
 		tookEffect += " in " + attempt
 	}
@@ -60,11 +61,12 @@ func describeHistoryEntry(e store.HistoryEntry) string {
 		rules.HistoryNotRetried:  "a retry was refused",
 		rules.HistoryExhausted:   "retries stopped until a redrive or a new request",
 		rules.HistorySucceeded:   tookEffect,
+		rules.HistoryFinished:    finished,
 
 		rules.HistoryFound:        "a lookup found that " + tookEffect,
 		rules.HistoryNotFound:     "a lookup did not find " + subject + ", so it could run again",
 		rules.HistoryLookupFailed: "the previous lookup gave no answer; the worker's log has the cause",
-		rules.HistoryHeld:         "the retry was held until the provider's search had caught up after an outage",
+		rules.HistoryHeld:         "the retry was held, because other calls had failed too and the search may lag",
 		rules.HistorySameKey:      subject + " could run again with the same downstream key",
 
 		rules.HistoryResolved:        operator + " recorded that " + tookEffect,

@@ -18,6 +18,6 @@ func TestOperationPageShowsEarlierErrorsWithoutDetailsInTheAuditTrail(t *testing
 		advanceTime(time.Minute)
 		payout.RunOnce(t.Context(), nil)
 		w.OpenPage("operation?id="+url.QueryEscape(key.StoreID())).WantHTML("Failures and decisions",
-			"bank: <closed>", "took effect in the attempt of 2000-01-01T00:01:00Z")
+			"bank: <closed>", "attempt of 2000-01-01T00:01:00Z")
 	})
 }

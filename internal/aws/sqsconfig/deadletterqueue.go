@@ -3,6 +3,8 @@ package sqsconfig
 import (
 	"fmt"
 	"strings"
+
+	"github.com/claimonce/claimonce/internal/aws/awsclient"
 )
 
 // AddDeadLetterQueueCommand returns a shell command that creates a dead-letter queue for the queue with the given URL
@@ -26,7 +28,12 @@ func AddDeadLetterQueueCommand(url, arn string) string {
 	}
 	parts[numFields-1] = name
 	policy := fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":100}`, strings.Join(parts, ":"))
-	return fmt.Sprintf("aws sqs create-queue --region %[1]s --queue-name %[2]s --attributes %[3]s && "+
-		`aws sqs set-queue-attributes --region %[1]s --queue-url %[4]s --attributes '{"RedrivePolicy":%[5]q}'`,
-		parts[regionIndex], name, attributes, url, policy)
+	target := "--region " + parts[regionIndex]
+	if awsclient.IsEmulator(url) { // The AWS CLI ignores the host of a queue's URL.
+		host, _, _ := strings.Cut(strings.TrimPrefix(url, "http://"), "/")
+		target += " --endpoint-url http://" + host
+	}
+	return fmt.Sprintf("aws sqs create-queue %[1]s --queue-name %[2]s --attributes %[3]s && "+
+		`aws sqs set-queue-attributes %[1]s --queue-url %[4]s --attributes '{"RedrivePolicy":%[5]q}'`,
+		target, name, attributes, url, policy)
 }
