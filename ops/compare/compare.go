@@ -65,6 +65,8 @@ type Statement struct {
 	//
 	// The default is one hour.
 	MaxLatency time.Duration
+	// Amount checks the amounts that the steps in Steps have paid. By default, amounts are not checked.
+	Amount AmountCheck
 
 	// ScanRate is the maximum number of records to read per second. Raise it if your database or provisioned table has
 	// capacity to spare.
@@ -94,8 +96,10 @@ const (
 	Duplicate  DiscrepancyKind = "duplicate"
 	Unexpected DiscrepancyKind = "unexpected" // The step was paid, but its record shows no side effect.
 	Returned   DiscrepancyKind = "returned"   // The statement shows the step's payment as declined or returned.
-	Missing    DiscrepancyKind = "missing"    // The step is recorded as completed but matches no line.
-	NoRecord   DiscrepancyKind = "no_record"  // No record matches the line's key or ID.
+	// WrongAmount means that the step's payment differs from its record's label. See [AmountCheck].
+	WrongAmount DiscrepancyKind = "wrong_amount"
+	Missing     DiscrepancyKind = "missing"   // The step is recorded as completed but matches no line.
+	NoRecord    DiscrepancyKind = "no_record" // No record matches the line's key or ID.
 	// Unreadable means that the record was not compared because it is corrupt or has a newer schema. Key may be zero.
 	Unreadable DiscrepancyKind = "unreadable"
 )
@@ -109,6 +113,9 @@ type Discrepancy struct {
 
 	// RecordedID is the ID that the step returned. Show it only to operators who may see the operation's result.
 	RecordedID string
+	// Detail gives both amounts of a WrongAmount. For a step that is Unexpected or unresolved, it says why the
+	// statement alone is not enough to record the payment, and is empty if the statement is enough.
+	Detail string
 }
 
 // A Comparison is the result of [Run].
@@ -138,6 +145,10 @@ type Comparison struct {
 	// Unchecked counts the steps that took effect and have no statement line but are too recent to be reported as
 	// missing. If From and To are zero, no period was checked, so the count includes older steps too.
 	Unchecked int
+	// RetainedFrom is set if the period begins so early that some of its records may have expired. It is the earliest
+	// start that would avoid this. Lines without a record then make the comparison inconclusive instead of being
+	// reported as NoRecord.
+	RetainedFrom time.Time
 
 	Scanned int // records scanned, across all operations
 	InScope int // records in the scope
@@ -189,6 +200,8 @@ func (s Statement) validate() error {
 		return errors.New("compare: specify which operation to compare")
 	case s.MaxLatency < 0:
 		return errors.New("compare: MaxLatency must not be negative")
+	case s.Amount.LabelDivisor < 0 || s.Amount.ColumnDivisor < 0:
+		return errors.New("compare: an amount's divisor must not be negative")
 	case s.ScanRate < 0:
 		return errors.New("compare: ScanRate must not be negative")
 	case !s.To.IsZero() && !s.From.Before(s.To):

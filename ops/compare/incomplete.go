@@ -21,6 +21,7 @@ import (
 // are matched after the scan.
 type partialHistoryRecord struct {
 	key                  store.Key
+	amountLabel          string
 	maxCounters          keyEpochAndGeneration
 	expectedIfUnrecorded expectedStepOutcome       // expected outcome of any step that the record does not list
 	steps                []*stepWithStatementLines // the record's steps and their matching lines
@@ -34,6 +35,7 @@ func (r *partialHistoryRecord) hasLines() bool {
 // imported operation in the table can produce one, so they may not all fit in memory.
 type diskSpilledRecord struct {
 	Key                  store.Key
+	AmountLabel          string
 	Generation, KeyEpoch int
 	ExpectedIfUnrecorded expectedStepOutcome
 	Effects              []diskSpilledStep
@@ -53,7 +55,7 @@ func (c *statementComparer) addPartialHistoryRecord(r *partialHistoryRecord) {
 	}
 	spilled := diskSpilledRecord{
 		Key: r.key, Generation: r.maxCounters.generation, KeyEpoch: r.maxCounters.keyEpoch,
-		ExpectedIfUnrecorded: r.expectedIfUnrecorded,
+		ExpectedIfUnrecorded: r.expectedIfUnrecorded, AmountLabel: r.amountLabel,
 	}
 	for _, s := range r.steps {
 		spilled.Effects = append(spilled.Effects, diskSpilledStep{
@@ -66,12 +68,13 @@ func (c *statementComparer) addPartialHistoryRecord(r *partialHistoryRecord) {
 func (s diskSpilledRecord) toPartialHistoryRecord() *partialHistoryRecord {
 	r := &partialHistoryRecord{
 		key: s.Key, maxCounters: keyEpochAndGeneration{generation: s.Generation, keyEpoch: s.KeyEpoch},
-		expectedIfUnrecorded: s.ExpectedIfUnrecorded,
+		expectedIfUnrecorded: s.ExpectedIfUnrecorded, amountLabel: s.AmountLabel,
 	}
 	for _, step := range s.Effects {
 		r.steps = append(r.steps, &stepWithStatementLines{
 			key: s.Key, step: step.Step, providerID: step.ProviderID, expected: step.Expected, retried: step.Retried,
 			startedAt: step.StartedAt, endedAt: step.EndedAt, firstAttemptAt: step.FirstAttemptAt,
+			amountLabel: s.AmountLabel,
 		})
 	}
 	return r
@@ -132,8 +135,9 @@ func (c *statementComparer) matchLinesByGuessedKeys(r *partialHistoryRecord, nam
 			// No payment ID was stored, so attribute every paid line with this key to this step. That keeps a line that
 			// also mentions another step's key from being mistaken for a duplicate payment of that step.
 			c.index.markLinesOfRecordedPayment(lines, "")
-			r.steps = append(r.steps,
-				&stepWithStatementLines{key: r.key, step: step, expected: r.expectedIfUnrecorded, lines: lines})
+			r.steps = append(r.steps, &stepWithStatementLines{
+				key: r.key, step: step, amountLabel: r.amountLabel, expected: r.expectedIfUnrecorded, lines: lines,
+			})
 		}
 	}
 }

@@ -51,6 +51,8 @@ type lineMatchFlags struct {
 	matched           bool // The line belongs to a known step.
 	isRecordedBooking bool // The line has a step's key and is the payment that the step recorded.
 	mentionsID        bool // The line is a payment that mentions a step's provider ID outside its own ID cell.
+
+	paysStep, paysSeveralSteps bool // The line is the only payment of at least one step, or of at least two.
 }
 
 type linesBySearchToken []tokenLinePair

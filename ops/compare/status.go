@@ -190,7 +190,7 @@ func (s *statementReader) classifyRow(line *StatementLine, meta *sharedLineMetad
 	if byStatus[LineIgnored] != "" && !mayHaveFailed {
 		line.Status = LineIgnored // The caller does not have to classify a fee's other cells, such as its amount.
 	}
-	if line.Status == LinePaid && len(s.statuses) == 0 && len(s.header) > len(s.requiredColumns) {
+	if line.Status == LinePaid && len(s.statuses) == 0 && len(s.header) > s.identifyingColumns {
 		line.Status = lineUnclassified // Any of the other columns could hold the line's status.
 		byStatus[lineUnclassified] = "the column that shows a line's status or amount\n"
 	}

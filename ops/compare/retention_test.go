@@ -1,0 +1,58 @@
+package compare_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/store"
+)
+
+// payForAMonth pays on the first and the last day of a month, with the given windows, and adds a line without a record.
+func (d *fixture) payForAMonth(firstWindowDays, lastWindowDays time.Duration) {
+	const day = 24 * time.Hour
+	records := engine.FromClient(d.client.Dedupe).Store()
+	pay := func(id string, window time.Duration) {
+		d.client.Dedupe = must(dedupe.NewClient(records, dedupe.Config{Window: window}))
+		d.refund(id, d.book)
+	}
+	pay("before", firstWindowDays*day)
+	d.Lines = nil
+	time.Sleep(day)
+	d.From = time.Now().Add(-time.Minute)
+	pay("first", firstWindowDays*day)
+	time.Sleep(30 * day)
+	pay("last", lastWindowDays*day)
+	d.To = time.Now().Add(12 * time.Hour)
+	_, _ = d.book(d.t.Context(), store.Record{Key: d.key("gone")}.DownstreamKey("pay", 0))
+}
+
+func TestLinesWhoseRecordsMayHaveExpiredAreInconclusive(t *testing.T) {
+	t.Parallel()
+	const expired = "the records of these lines (1 in all) may have expired: line 4"
+	runScenarios(t, []scenario{
+		{"the default window", "", func(d *fixture) {
+			d.payForAMonth(29, 29)
+			d.gap = expired
+		}},
+		{"a window that covers the month", "no_record re_4", func(d *fixture) { d.payForAMonth(45, 45) }},
+		{"a window that was raised during the month", "", func(d *fixture) {
+			d.payForAMonth(29, 45)
+			d.gap = expired
+		}},
+		{"a raised window after the older records are gone", "", func(d *fixture) {
+			d.payForAMonth(29, 45)
+			d.Lines, d.From = d.Lines[1:], d.From.Add(3*time.Hour)
+			d.gap = expired
+		}},
+		{"the last days of the month", "no_record re_4", func(d *fixture) {
+			d.payForAMonth(29, 29)
+			d.Lines, d.From = d.Lines[1:], d.To.AddDate(0, 0, -3)
+		}},
+		{"expired records that are still in the table", "", func(d *fixture) {
+			d.payForAMonth(29, 29)
+			d.Lines = d.Lines[:2]
+		}},
+	})
+}

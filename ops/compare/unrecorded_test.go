@@ -1,0 +1,57 @@
+package compare_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/claimonce/claimonce/ops/compare"
+	"github.com/claimonce/claimonce/store"
+)
+
+func TestUnrecordedPaymentSaysWhyItsLineIsNotProof(t *testing.T) {
+	t.Parallel()
+	for want, change := range map[string]func(d *fixture){
+		"": func(*fixture) {},
+		"declined or returned": func(d *fixture) {
+			declined := compare.StatementLine{Reference: d.Lines[0].Reference, ID: "re_9", Status: compare.LineDeclined}
+			d.blind = true
+			d.refund("a", returns("", errLost))
+			d.Lines = append(d.Lines, declined)
+		},
+		"another finding": func(d *fixture) { // The record is from a backup, and lacks a later step.
+			d.Steps = []string{"pay", "hold"}
+			_, _ = d.book(d.t.Context(), store.Record{Key: d.key("a")}.DownstreamKey("hold", 0))
+		},
+		"no provider id": func(d *fixture) { d.Lines[0].ID = "" },
+		"its id also belongs": func(d *fixture) {
+			d.refund("b", d.booksAnd(errLost))
+			d.Lines[1].ID = d.Lines[0].ID
+		},
+		"the line or": func(d *fixture) {
+			d.refund("b", d.booksAnd(errLost))
+			d.Lines[0].Reference += " / " + d.Lines[1].Reference
+			d.Lines = d.Lines[:1]
+		},
+		"spells ids differently": func(d *fixture) {
+			d.refund("b", d.book)
+			d.Lines[1].ID = strings.ToUpper(d.Lines[1].ID)
+		},
+		"amount was not confirmed": func(d *fixture) {
+			d.scope.Tenant, d.Tenant = "acme", "acme"
+			d.readAmounts(d.payWithLabels("a", "pay", map[string]string{"amount": "10"}, errLost) + "0.25")
+		},
+	} {
+		t.Run(want, func(t *testing.T) {
+			withFixture(t, func(d *fixture) {
+				d.refund("a", d.booksAnd(errLost))
+				change(d)
+				found := d.compare()
+				all := slices.Concat(found.Unresolved, found.Discrepancies)
+				if len(all) == 0 || !strings.Contains(all[0].Detail, want) || want == "" && all[0].Detail != "" {
+					d.t.Errorf("got %+v, want a first finding with the detail %q", all, want)
+				}
+			})
+		})
+	}
+}
