@@ -30,10 +30,13 @@ type discrepancyJSON struct {
 	Step       string                  `json:"step,omitempty"`
 	Lines      []compare.StatementLine `json:"lines,omitempty"`
 	RecordedID string                  `json:"recorded_id,omitempty"` // set only with --result
+	Detail     string                  `json:"detail,omitempty"`
 }
 
 func (c *compareCmd) newDiscrepancyJSON(d compare.Discrepancy) discrepancyJSON {
-	v := discrepancyJSON{Kind: d.Kind, Tenant: d.Key.Tenant, Key: d.Key.ID, Step: d.Step, Lines: d.Lines}
+	v := discrepancyJSON{
+		Kind: d.Kind, Tenant: d.Key.Tenant, Key: d.Key.ID, Step: d.Step, Lines: d.Lines, Detail: d.Detail,
+	}
 	if d.Key.Operation != "" {
 		v.ID = d.Key.StoreID()
 	}
@@ -62,6 +65,10 @@ func (c *compareCmd) printComparison(result compare.Comparison, complete bool) e
 		c.printLegend(c.stdout, result)
 	} else if complete {
 		fmt.Fprintln(c.stdout, noDiscrepanciesText(result))
+	}
+	isUnexpected := func(d compare.Discrepancy) bool { return d.Kind == compare.Unexpected }
+	if !c.recordsPayments() && (len(result.Unresolved) > 0 || slices.ContainsFunc(result.Discrepancies, isUnexpected)) {
+		fmt.Fprintln(c.stdout, "To record the payments that the statement proves, add --reason TEXT --apply.")
 	}
 	return nil
 }
@@ -95,6 +102,8 @@ func (c *compareCmd) formatBookings(v discrepancyJSON) string {
 	}
 	text := cmp.Or(strings.Join(bookings, ", "), "-")
 	switch {
+	case v.Kind == compare.WrongAmount:
+		return text + "; " + v.Detail
 	case v.RecordedID != "":
 		return text + "; the record has " + v.RecordedID
 	case v.Kind == compare.Duplicate && len(v.Lines) == 1: // The recorded payment may be in another statement.
@@ -141,6 +150,10 @@ func (c *compareCmd) printWhatWasCompared(w io.Writer, result compare.Comparison
 		fmt.Fprintf(w, "Not checked: %s with no matching line, possibly too recent for this statement.\n",
 			pluralize(result.Unchecked, "step"))
 	}
+	if !result.RetainedFrom.IsZero() {
+		fmt.Fprintf(w, "The records of payments before %s may have expired.\n",
+			result.RetainedFrom.UTC().Format(time.RFC3339))
+	}
 	if result.From.IsZero() {
 		fmt.Fprintln(w,
 			"Did not look for missing effects. To do so, set --from and --to more than --max-latency apart.")
@@ -182,12 +195,15 @@ func (c *compareCmd) printLegend(w io.Writer, result compare.Comparison) {
 	meanings := map[compare.DiscrepancyKind]string{
 		compare.Duplicate: "The step took effect more than once. If the provider confirms this, " +
 			"keep one booking and reverse the others. Keep the one with the record's id, " +
-			"or the first if the record has no id.",
+			"or the first if the record has no id. If the step has not completed, a retry may pay yet again, " +
+			"so first follow " + triage.RecordByHandDocLink + ".",
 		compare.Unexpected: "The step took effect, although its record says otherwise. Don't let it run again.",
 		compare.Returned: "The statement shows the payment as declined or returned. " +
 			"The line may only be the reversal of a duplicate booking, " +
 			"so pay again only if the provider confirms that no booking of this step is still in effect. " +
 			"Someone may also have reissued the payment already, so follow " + triage.NewKeyDocLink + ".",
+		compare.WrongAmount: "The payment differs from the record's label. If every amount does, check the units in " +
+			"--amount. Otherwise ask the provider, and don't pay the whole amount again.",
 		compare.Missing: "The step is recorded as having taken effect, but is not in the statement. " +
 			"Ask the provider before you pay it again. " +
 			"A step that returned its downstream key because nothing was owed must not be reissued.",

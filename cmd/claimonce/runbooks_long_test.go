@@ -17,12 +17,13 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This test requires sh, grep and jq. The guide supplies the commands that resolve the booked payments. The commands
+// This test requires sh, grep and jq. The guide supplies the command that records the booked payments. The commands
 // added here retry the remaining payments, which is safe only because the test's bank statement is complete.
 func TestStatementRunbookResolvesUnknownPayments(t *testing.T) {
 	t.Parallel()
-	text := textBetween(t, "../../docs/reconciliation.md", "## Resolve unknown outcomes", "## Export")
+	text := textBetween(t, "../../docs/reconciliation.md", "## Record the payments", "## Fix a discrepancy")
 	commands := append(commandsIn(text),
+		"claimonce compare -o refund --from 2026-06-01 --to 2026-06-03 --paid Status=paid --json bank.csv",
 		"claimonce list --state unknown -o refund --limit 10000 --json >unknown.jsonl",
 		`rows='"tenant,key", (inputs | select(.created_at >= "2026-06-01") | [.tenant, .key] | @csv)'`,
 		`(grep . found.jsonl >&2 || jq -nr "$rows" unknown.jsonl) >unpaid.txt`,
@@ -50,12 +51,7 @@ func (d *drill) resolveFromStatement(tenant string) {
 	report := d.compareAsJSON()
 	basetest.WantEqual(d.t, "unpaid keys while a booked one is unknown", d.listUnpaid(report), "")
 
-	args, err := shellArgs(d.runShell(map[string]string{"found.jsonl": report}, "resolve.sh",
-		"booked=", "decide=", "jq -r"))
-	basetest.Must(d.t, err)
-	if code, _, stderr := d.runArgs(d.t.Context(), args); code != 0 {
-		d.t.Fatalf("%q: got exit %d, want 0\n%s", args, code, stderr)
-	}
+	d.runAndExpect("--apply", "recorded: 1")
 	d.argValues["unpaid.txt"] = d.linesFile("unpaid.txt", d.listUnpaid(d.compareAsJSON()))
 	d.runMatching("allow-retry", exitRejected, "--apply") // The late payment is skipped.
 	d.runMatching("redrive", exitRejected, "--apply")
@@ -93,7 +89,7 @@ func (d *drill) seedUnknownPayments() {
 
 // compareAsJSON runs compare and returns its JSON output without the summary, which is written to standard error.
 func (d *drill) compareAsJSON() string {
-	lines, _, _ := strings.Cut(d.runAndExpect("claimonce compare"), "Read ")
+	lines, _, _ := strings.Cut(d.runAndExpect("--json bank.csv"), "Read ")
 	return lines
 }
 

@@ -102,7 +102,7 @@ func (d *drill) stopDuringLaggingSearch() *laggingBank {
 	return b
 }
 
-// recordPayment follows the advice for an unexpected payment in docs/reconciliation.md.
+// recordPayment follows "Record a payment by hand" in docs/reconciliation.md.
 func (d *drill) recordPayment(order, id string) {
 	d.t.Helper()
 	d.exec("resolve "+order+" -o refund -t acme --step pay --provider-id "+id+" --reason booked --apply", exitOK)
@@ -137,7 +137,8 @@ func theStatementShowsMissedPayments(d *drill) {
 	d.exportStatement(b)
 	report := d.runMatching("compare", exitDiscrepancies)
 	d.wantAbsent(report, "inconclusive")
-	rows := regexp.MustCompile(`(?m)^(?:unexpected|duplicate) +acme +refund +(\S+) +pay +(\S+)`)
+	wantTexts(d.t, report, "recorded: 2")
+	rows := regexp.MustCompile(`(?m)^duplicate +acme +refund +(\S+) +pay +(\S+)`)
 	for _, row := range rows.FindAllStringSubmatch(report, -1) {
 		d.recordPayment(row[1], row[2])
 	}
