@@ -18,7 +18,7 @@ import (
 // These limits stop a wrong file, such as a disk image, before it exhausts memory.
 const (
 	maxLineBytes      = 16 << 20
-	maxListBytes      = 2 << 30 // a statement
+	maxStatementBytes = 2 << 30
 	maxKeyListBytes   = 512 << 20
 	maxExportBytes    = 64 << 30  // import keeps only the keys of an export's records in memory.
 	maxResultBytes    = 256 << 10 // the default of dedupe.Config.MaxResultBytes

@@ -59,8 +59,8 @@ func TestTextIsReadUpToItsLimitsAndRefusedBeyondThem(t *testing.T) {
 	}{
 		"the largest file":  {strings.Repeat("a\n", 512), 1 << 10, ""},
 		"one byte more":     {strings.Repeat("a\n", 512) + "a", 1 << 10, "larger than the limit of 1 KiB"},
-		"the longest lines": {longest + "\r" + longest + "\nb", maxListBytes, ""},
-		"a longer line":     {"a\r\nb\n" + longest + "a\n", maxListBytes, "line 3 is longer than the limit of 16 MiB"},
+		"the longest lines": {longest + "\r" + longest + "\nb", maxStatementBytes, ""},
+		"a longer line":     {"a\r\nb\n" + longest + "a\n", maxStatementBytes, "line 3 is longer than the limit of 16 MiB"},
 	} {
 		got, err := textOf(strings.NewReader(c.text), c.limit)
 		if c.want == "" && (err != nil || got != c.text) {
@@ -116,7 +116,7 @@ func TestImportReadsAKeyListInUTF16(t *testing.T) {
 func TestHelpStatesEveryLimit(t *testing.T) {
 	t.Parallel()
 	for file, limit := range map[string]int64{
-		"key list": maxKeyListBytes, "statement": maxListBytes, "export to import": maxExportBytes,
+		"key list": maxKeyListBytes, "statement": maxStatementBytes, "export to import": maxExportBytes,
 		"result": maxResultBytes, "checkpoint": maxSmallFileBytes, "line of any file": maxLineBytes,
 	} {
 		wantTexts(t, strings.Join(strings.Fields(fileLimitsHelp), " "), file+" "+formatLimit(limit))

@@ -21,8 +21,11 @@ var (
 	// must be classified even if the caller forgot to list the column.
 	statusColumnPattern = regexp.MustCompile(
 		`^((transaction(al)?|payment|payout|refund|transfer|record|row|action)[ _]?)?` +
-			`(status|state|result|type|event code|debit or credit|direction|reporting_category)$`)
-	amountColumnPattern         = regexp.MustCompile(`^(amount|debit|gross( in .*|[ _]amount)?)$`)
+			`(status|state|result|type|event code|direction|reporting_category|cdtdbtind|` +
+			`(debit|credit|dr|cr)( ?/ ?| or |[ _])(debit|credit|dr|cr)([ _]indicator)?)$`)
+	// An amount's name may include its currency, as in "Amount (EUR)".
+	amountColumnPattern = regexp.MustCompile(
+		`^((transaction|gross)[ _])?(amount|debit|gross)( ?\(.*\)| in .*|[ _](eur|usd|gbp))?$`)
 	reversedAmountColumnPattern = regexp.MustCompile(`^((refunded|reversed)[ _]amount|amount[ _](refunded|reversed))$`)
 
 	failureWordPattern = regexp.MustCompile(`void|rever[st]|return|chargeback|cancel|declin|denied|fail|reject|refus`)

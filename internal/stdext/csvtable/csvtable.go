@@ -135,14 +135,10 @@ func (p *parser) readFile(text io.Reader) error {
 	return p.readRows(newReader(rows, header.separator))
 }
 
-// CheckEncoding inspects the first bytes of a file and rejects encodings and line endings that would otherwise be
-// silently misread.
+// CheckEncoding inspects the first bytes of a file and rejects an encoding that would be silently misread.
 func CheckEncoding(start []byte) error {
 	if bytes.IndexByte(start, 0) >= 0 {
 		return errors.New("the file is UTF-16 or is not a text file; save it as CSV in UTF-8")
-	}
-	if bytes.IndexByte(start, '\n') < 0 && bytes.IndexByte(bytes.TrimSpace(start), '\r') >= 0 {
-		return errors.New("lines end in a bare carriage return; save the file with Unix or Windows line endings")
 	}
 	return nil
 }

@@ -1,0 +1,32 @@
+package compare_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/claimonce/claimonce/ops/compare"
+)
+
+func TestReturnIsNotPaidIfItsColumnWasNotClassified(t *testing.T) {
+	t.Parallel()
+	for column, values := range map[string][2]string{
+		"Amount":             {"-12.50", "12.50"},
+		"Amount (EUR)":       {"-12.50", "12.50"},
+		"Amount in CHF":      {"-12.50", "12.50"},
+		"amount_usd":         {"-12.50", "12.50"},
+		"Transaction amount": {"-12.50", "12.50"},
+		"Credit/Debit":       {"Debit", "Credit"},
+		"DR / CR":            {"DR", "CR"},
+		"Debit or credit":    {"D", "C"},
+		"CdtDbtInd":          {"DBIT", "CRDT"},
+	} {
+		text := "id,status," + column + "\n1,booked," + values[0] + "\n2,booked," + values[1] + "\n"
+		columns := compare.StatementColumns{
+			ID: "id", Statuses: map[string]compare.LineStatus{"status=booked": compare.LinePaid},
+		}
+		lines := must(compare.ReadStatement("bank.csv", strings.NewReader(text), columns))
+		if lines[1].Status == compare.LinePaid {
+			t.Errorf("%s: got a paid line for %s, want it to need a flag", column, values[1])
+		}
+	}
+}
