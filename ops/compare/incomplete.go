@@ -113,6 +113,7 @@ func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) erro
 	for _, r := range c.incomplete {
 		c.deferredSteps = append(c.deferredSteps, r.steps...)
 	}
+	c.incomplete = nil // Only their steps are needed from here on.
 	for i, s := range c.spilledRecords.all() {
 		if !moved[i] {
 			c.compareUnambiguousSteps(s.toPartialHistoryRecord().steps)

@@ -1,6 +1,7 @@
 package compare
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/claimonce/claimonce/store"
@@ -46,18 +47,21 @@ func (c *statementComparer) compareOnlyPayment(s *stepWithStatementLines, lines 
 
 // reportUnrecordedPayments must be called after all other discrepancies of steps have been reported.
 func (c *statementComparer) reportUnrecordedPayments() {
-	findings := make(map[store.Key]int, len(c.unrecorded))
-	for _, p := range c.unrecorded {
-		findings[p.step.key]++
+	// Every step in an outage can be unrecorded, so sort them instead of counting their keys in a map.
+	slices.SortFunc(c.unrecorded, func(a, b unrecordedPayment) int {
+		return cmp.Or(cmp.Compare(a.step.key.Tenant, b.step.key.Tenant), cmp.Compare(a.step.key.ID, b.step.key.ID))
+	})
+	hasKey := func(i int, key store.Key) bool {
+		return i >= 0 && i < len(c.unrecorded) && c.unrecorded[i].step.key == key
 	}
+	hasDiscrepancy := map[store.Key]bool{}
 	for _, d := range c.result.Discrepancies {
-		if findings[d.Key] > 0 {
-			findings[d.Key]++
-		}
+		hasDiscrepancy[d.Key] = true
 	}
-	for _, p := range c.unrecorded {
+	c.growResultForUnrecorded()
+	for i, p := range c.unrecorded {
 		d := p.step.toDiscrepancy("", c.Lines[p.line:p.line+1:p.line+1])
-		d.Detail = c.doubtAbout(p, findings[d.Key])
+		d.Detail = c.doubtAbout(p, hasDiscrepancy[d.Key] || hasKey(i-1, d.Key) || hasKey(i+1, d.Key))
 		if p.unexpected {
 			d.Kind = Unexpected
 			c.result.Discrepancies = append(c.result.Discrepancies, d)
@@ -67,8 +71,20 @@ func (c *statementComparer) reportUnrecordedPayments() {
 	}
 }
 
+// growResultForUnrecorded allocates once, because growing a long slice briefly takes twice its size.
+func (c *statementComparer) growResultForUnrecorded() {
+	unexpected := 0
+	for _, p := range c.unrecorded {
+		if p.unexpected {
+			unexpected++
+		}
+	}
+	c.result.Discrepancies = slices.Grow(c.result.Discrepancies, unexpected)
+	c.result.Unresolved = slices.Grow(c.result.Unresolved, len(c.unrecorded)-unexpected)
+}
+
 // doubtAbout returns the reason why the statement is not enough to record the payment, or "" if it is.
-func (c *statementComparer) doubtAbout(p unrecordedPayment, findingsOfOperation int) string {
+func (c *statementComparer) doubtAbout(p unrecordedPayment, hasOtherFinding bool) string {
 	line, flags := c.Lines[p.line], c.index.flags[p.line]
 	id := searchTokenOfID(line.ID)
 	switch {
@@ -76,7 +92,7 @@ func (c *statementComparer) doubtAbout(p unrecordedPayment, findingsOfOperation 
 		return "the step also has a declined or returned line"
 	case p.amountIsOff: // The line may be something else with the same reference, such as a fee.
 		return "the line's amount was not confirmed"
-	case findingsOfOperation > 1: // A resumed handler would repeat a later step that is paid but not recorded.
+	case hasOtherFinding: // A resumed handler would repeat a later step that is paid but not recorded.
 		return "the operation has another finding"
 	case !flags.hasKey || !slices.Contains(directlyMatchedLines(p.step.lines), p.line):
 		return "the line's reference is not the step's downstream key"

@@ -23,6 +23,10 @@ func TestUnrecordedPaymentSaysWhyItsLineIsNotProof(t *testing.T) {
 			d.Steps = []string{"pay", "hold"}
 			_, _ = d.book(d.t.Context(), store.Record{Key: d.key("a")}.DownstreamKey("hold", 0))
 		},
+		"has another finding": func(d *fixture) { // An earlier step was paid twice.
+			d.scope.Tenant, d.Tenant = "acme", "acme"
+			d.deliver("a", step{"hold", d.bookTwice}, step{"pay", d.booksAnd(errLost)})
+		},
 		"no provider id": func(d *fixture) { d.Lines[0].ID = "" },
 		"its id also belongs": func(d *fixture) {
 			d.refund("b", d.booksAnd(errLost))
