@@ -186,21 +186,20 @@ func (c *BurstCounter) noteFailure(a Attempt, many bool, now time.Time, p Pace) 
 
 // countAnswer counts a call whose outcome is known. While no burst is open, it only adjusts the counts.
 func (c *BurstCounter) countAnswer(a Attempt, s store.Step, now time.Time, p Pace) (changed bool) {
-	if c.owedNothing(a.Ended, s) {
-		return false
-	}
 	c.countCall(now, p)
 	c.run = max(c.run-1, 0)
+	wasUnknown := slices.ContainsFunc(a.Claimed.Steps, func(o store.Step) bool {
+		return o.Name == s.Name && o.State == store.StepUnknown
+	})
+	if c.seemsToOweNothing(a.Ended, s) && !wasUnknown {
+		return false
+	}
 	followsFailure := c.inARow > 0
 	c.answeredAt, c.inARow, c.candidate = now, 0, Control{}
 	if !c.Burst.IsOpen() || s.State != store.StepCompleted {
 		return false
 	}
-	wasUnknown := func(o store.Step) bool { return o.Name == s.Name && o.State == store.StepUnknown }
-	control := Control{
-		Key: a.Ended.Key, Step: s.Name, At: a.Claimed.Lease.ClaimedAt,
-		IsRetry: slices.ContainsFunc(a.Claimed.Steps, wasUnknown),
-	}
+	control := Control{Key: a.Ended.Key, Step: s.Name, At: a.Claimed.Lease.ClaimedAt, IsRetry: wasUnknown}
 	if followsFailure && !control.IsRetry {
 		c.candidate = control
 	}
@@ -211,10 +210,10 @@ func (c *BurstCounter) countAnswer(a Attempt, s store.Step, now time.Time, p Pac
 	return changed
 }
 
-// owedNothing reports whether s succeeded without calling the provider, as for a refund of zero cents, so that no
-// lookup can find it. docs/providers.md tells a step to return its downstream key in that case, but also if the
-// provider has no ids.
-func (c *BurstCounter) owedNothing(rec *store.Record, s store.Step) bool {
+// seemsToOweNothing reports whether s may have succeeded without calling the provider, as for a refund of zero cents,
+// so that no lookup could find it. docs/providers.md tells a step to return its downstream key in that case, but also
+// if the provider has no ids.
+func (c *BurstCounter) seemsToOweNothing(rec *store.Record, s store.Step) bool {
 	const keyLength = len("00000000-0000-4000-8000-000000000000") // Checking it first saves most calls a hash.
 	if len(s.ProviderID) == keyLength && s.ProviderID == rec.DownstreamKey(s.Name, rec.Downstream.VoidGeneration) {
 		return c.Burst.HasIDs

@@ -84,7 +84,8 @@ func TestBurstNeedsFivePaymentsAndATenthOfTheCallsOrARun(t *testing.T) {
 		strings.Repeat("x.......", 6):          true,
 		strings.Repeat("x...............", 50): false,
 		busy + "xxxxx":                         true, // Twenty blocked groups make too few calls to reach a tenth.
-		busy + strings.Repeat("x.", 8):         true,
+		"." + strings.Repeat("xzzzzzzzzzzzzzzz", 50): false, // One of two providers has no ids.
+		busy + strings.Repeat("x.", 8):               true,
 	} {
 		if got := new(countedProcess).play(script).IsOpen(); got != want {
 			t.Errorf("%s: got a burst: %v, want %v", script, got, want)

@@ -18,8 +18,9 @@ import (
 
 // This file records the payments that a provider's statement proves. Each becomes an ordinary resolve decision.
 //
-// Unlike a search that found nothing, a payment stays true when its record changes. Each record is therefore loaded
-// and checked again just before it is written, so a retry or a lookup since the preview doesn't leave it unprotected.
+// Unlike a search that found nothing, a final payment stays true when its record changes. Each record is therefore
+// loaded and checked again just before it is written, so a retry or a lookup since the preview doesn't leave it
+// unprotected.
 
 // RecordByHandDocLink is the procedure for a payment that cannot be recorded from the statement alone.
 const RecordByHandDocLink = "docs/reconciliation.md#record-a-payment-by-hand"

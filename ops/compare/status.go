@@ -170,6 +170,7 @@ func (s *statementReader) classifyRow(line *StatementLine, meta *sharedLineMetad
 	mayHaveFailed := false
 	for i, cell := range cells {
 		if !s.needsStatus[i] {
+			meta.unlistedSigns += s.signOfCheckedAmount(i, cell)
 			continue
 		}
 		column := s.header[i]
@@ -199,4 +200,16 @@ func (s *statementReader) classifyRow(line *StatementLine, meta *sharedLineMetad
 	}
 	meta.statusCells = byStatus[line.Status]
 	return stableCells
+}
+
+// signOfCheckedAmount describes the sign of a cell in the column of an [AmountCheck], and returns "" for any other. The
+// check ignores signs, so it would confirm a return as the payment.
+func (s *statementReader) signOfCheckedAmount(i int, cell string) string {
+	if s.amountColumn == "" || s.header[i] != s.amountColumn {
+		return ""
+	}
+	if sign, _ := amountSign(foldValue(cell)); isKnownSign(sign) {
+		return strconv.Quote(s.amountColumn+"="+sign) + "\n"
+	}
+	return ""
 }

@@ -2,6 +2,7 @@ package compare
 
 import (
 	"cmp"
+	"regexp"
 	"slices"
 
 	"github.com/claimonce/claimonce/store"
@@ -17,6 +18,7 @@ type unrecordedPayment struct {
 	unexpected  bool // The record shows the step as unpaid, rather than as unknown.
 	hasFailure  bool // The step also has a declined or returned line.
 	amountIsOff bool // The amount is wrong or could not be checked.
+	isPending   bool // No line shows the payment as final.
 }
 
 // compareOnlyPayment compares a step with its only payment. The lines are all of the step's lines.
@@ -29,8 +31,9 @@ func (c *statementComparer) compareOnlyPayment(s *stepWithStatementLines, lines 
 	unexpected := s.expected == noEffect || c.index.containsLine(s.replacedKeyLines, paid)
 	switch {
 	case unexpected, s.expected == effectUnknown:
+		isPending := !slices.ContainsFunc(lines, func(i int32) bool { return c.Lines[i].isFinalPayment() })
 		c.unrecorded = append(c.unrecorded,
-			unrecordedPayment{s, line, unexpected, len(summary.failed) > 0, !amountIsRight})
+			unrecordedPayment{s, line, unexpected, len(summary.failed) > 0, !amountIsRight, isPending})
 		return
 	case s.providerID == "" || paid.ID == "":
 	case paid.idEquals(s.providerID):
@@ -43,6 +46,14 @@ func (c *statementComparer) compareOnlyPayment(s *stepWithStatementLines, lines 
 	if amountIsRight {
 		c.markMatched(s)
 	}
+}
+
+// pendingPattern matches the usual statuses of a payment that can still fail, in sharedLineMetadata.statusCells.
+var pendingPattern = regexp.MustCompile(
+	`=[^\n]*(pend|pdng|processing|progress|transit|submitted|queued|scheduled|initiated|vorgemerkt|attente)`)
+
+func (l StatementLine) isFinalPayment() bool {
+	return l.Status == LinePaid && !pendingPattern.MatchString(l.metadata().statusCells)
 }
 
 // reportUnrecordedPayments must be called after all other discrepancies of steps have been reported.
@@ -90,6 +101,10 @@ func (c *statementComparer) doubtAbout(p unrecordedPayment, hasOtherFinding bool
 	switch {
 	case p.hasFailure:
 		return "the step also has a declined or returned line"
+	case p.isPending: // If it has failed since the download, the operation would complete unpaid.
+		return "the payment is only pending"
+	case len(c.Steps) > 0 && !includesStep(c.Steps, p.step.step): // Its amount was not checked either.
+		return "the step is not one of those to compare"
 	case p.amountIsOff: // The line may be something else with the same reference, such as a fee.
 		return "the line's amount was not confirmed"
 	case hasOtherFinding: // A resumed handler would repeat a later step that is paid but not recorded.

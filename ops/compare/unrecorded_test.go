@@ -41,6 +41,15 @@ func TestUnrecordedPaymentSaysWhyItsLineIsNotProof(t *testing.T) {
 			d.refund("b", d.book)
 			d.Lines[1].ID = strings.ToUpper(d.Lines[1].ID)
 		},
+		"only pending": func(d *fixture) {
+			d.scope.Tenant, d.Tenant = "acme", "acme"
+			row := d.payWithLabels("a", "pay", map[string]string{"amount": "10"}, errLost) + "10.00"
+			d.readAmounts(strings.Replace(row, ";paid;", ";Pending;", 1))
+		},
+		"not one of those": func(d *fixture) {
+			d.deliver("b", step{"hold", d.book})
+			d.Steps = []string{"hold"}
+		},
 		"amount was not confirmed": func(d *fixture) {
 			d.scope.Tenant, d.Tenant = "acme", "acme"
 			d.readAmounts(d.payWithLabels("a", "pay", map[string]string{"amount": "10"}, errLost) + "0.25")
