@@ -123,6 +123,7 @@ func TestExportShowsTheHistoryAndCanBeImported(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		b.useLookup()
 		b.payWithinAnHour(errResponseLost)
+		b.tenant = "" // Only an export of all tenants can be imported.
 		path := filepath.Join(t.TempDir(), "refunds.jsonl")
 		b.exec("export -o refund --unfinished "+path, 0)
 		wantTexts(t, readFile(t, path), `"events":[{"at":`, `"event":"lookup_found"`)
