@@ -60,7 +60,9 @@ func TestTextIsReadUpToItsLimitsAndRefusedBeyondThem(t *testing.T) {
 		"the largest file":  {strings.Repeat("a\n", 512), 1 << 10, ""},
 		"one byte more":     {strings.Repeat("a\n", 512) + "a", 1 << 10, "larger than the limit of 1 KiB"},
 		"the longest lines": {longest + "\r" + longest + "\nb", maxStatementBytes, ""},
-		"a longer line":     {"a\r\nb\n" + longest + "a\n", maxStatementBytes, "line 3 is longer than the limit of 16 MiB"},
+		"a longer line": {
+			"a\r\nb\n" + longest + "a\n", maxStatementBytes, "line 3 is longer than the limit of 16 MiB",
+		},
 	} {
 		got, err := textOf(strings.NewReader(c.text), c.limit)
 		if c.want == "" && (err != nil || got != c.text) {

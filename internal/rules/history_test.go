@@ -23,7 +23,7 @@ func newStory(t *testing.T, mode store.RecoveryMode) *story {
 	t.Helper()
 	return &story{
 		t: t, rec: store.Record{Key: key}, now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC),
-		rules: rules.Rules{Window: 24 * time.Hour, Lease: 90 * time.Second, MaxAttempts: 100, AttentionAfter: time.Hour},
+		rules: rules.Rules{Window: window, Lease: 90 * time.Second, MaxAttempts: 100, AttentionAfter: time.Hour},
 		claim: rules.Claim{Owner: "own", Fingerprint: "f", Mode: mode, HandlerKind: store.HandlerCall},
 	}
 }

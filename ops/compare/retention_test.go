@@ -10,20 +10,21 @@ import (
 )
 
 // payForAMonth pays on the first and the last day of a month, with the given windows, and adds a line without a record.
-func (d *fixture) payForAMonth(firstWindowDays, lastWindowDays time.Duration) {
+func (d *fixture) payForAMonth(firstWindowDays, lastWindowDays int) {
 	const day = 24 * time.Hour
 	records := engine.FromClient(d.client.Dedupe).Store()
-	pay := func(id string, window time.Duration) {
+	pay := func(id string, days int) {
+		window := time.Duration(days) * day
 		d.client.Dedupe = must(dedupe.NewClient(records, dedupe.Config{Window: window}))
 		d.refund(id, d.book)
 	}
-	pay("before", firstWindowDays*day)
+	pay("before", firstWindowDays)
 	d.Lines = nil
 	time.Sleep(day)
 	d.From = time.Now().Add(-time.Minute)
-	pay("first", firstWindowDays*day)
+	pay("first", firstWindowDays)
 	time.Sleep(30 * day)
-	pay("last", lastWindowDays*day)
+	pay("last", lastWindowDays)
 	d.To = time.Now().Add(12 * time.Hour)
 	_, _ = d.book(d.t.Context(), store.Record{Key: d.key("gone")}.DownstreamKey("pay", 0))
 }
