@@ -40,8 +40,6 @@ func (c *compareCmd) checkApplyFlags() error {
 // recordPayments previews and records the payments of a conclusive comparison, and returns the command's error.
 func (c *compareCmd) recordPayments(ctx context.Context, result compare.Comparison) error {
 	booked, unexpected := c.bookedSteps(result)
-	discrepancies := len(result.Discrepancies)
-	c.statement.Lines = nil // They take most of the memory, and are no longer needed.
 	rate := cmp.Or(float64(c.rate)/scannedPerDecision, defaultBulkRate)
 	opts, finish := c.batchOptionsWithProgress(booked.Count(triage.BookedPlanned), "keys read", rate*readsPerWrite)
 	warnings, err := c.client.PlanBooked(ctx, booked, opts)
@@ -65,7 +63,7 @@ func (c *compareCmd) recordPayments(ctx context.Context, result compare.Comparis
 		err = c.applyPayments(ctx, booked, rate)
 	}
 	if err == nil {
-		err = remainingFindingsError(booked, unexpected, discrepancies)
+		err = remainingFindingsError(booked, unexpected, len(result.Discrepancies))
 	}
 	return errors.Join(err, c.printPaymentsIfJSON(booked))
 }

@@ -134,7 +134,7 @@ func (c *Client) planEraseItem(rec store.Record) EraseItem {
 	case engine.IsReconcilerCheckpoint(rec):
 		return item.skipped("the record holds the state of the reconcilers, not an operation")
 	case reason != "" && c.engine().Rules().IsExpired(rec, c.engine().Now()):
-		return item.skipped("the operation never finished, and its record has expired; claimonce purge deletes it")
+		return item.skipped("the operation never finished, and its record has expired; purge deletes it")
 	case reason != "":
 		return item.skipped(reason)
 	case rules.IsErased(&rec):
