@@ -18,7 +18,7 @@ import (
 // scannedPerDecision scales the decisions with --rate. The default rate of a scan gives defaultBulkRate.
 const scannedPerDecision = 100
 
-const finalWarning = "Check that the ids above are the provider's, and that none of these payments can still fail."
+const verifyWarning = "Check that the ids above are the provider's, and that none of these payments can still fail."
 
 const reorderWarning = "The records cannot show whether a customer has ordered again or was paid manually. " +
 	"For any such operation, first follow " + triage.RecordByHandDocLink + ", and have one payment reversed."
@@ -104,7 +104,7 @@ func (c *compareCmd) previewPayments(booked triage.BookedSteps, warnings []strin
 		fmt.Fprintf(c.stdout, "%d to record, %d to skip\n", planned, booked.Count(triage.BookedSkipped))
 	}
 	if planned > 0 {
-		warnings = append(warnings, finalWarning, reorderWarning)
+		warnings = append(warnings, verifyWarning, reorderWarning)
 	}
 	for _, warning := range warnings {
 		fmt.Fprintln(c.stderr, "warning:", sanitizeForTerminal(warning))

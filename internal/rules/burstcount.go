@@ -35,11 +35,11 @@ type BurstCounter struct {
 	run                 int // the score; see runWeight
 	halvedAt, countedAt time.Time
 
-	counted    [2 * minBurstSize]store.Key // the latest payments with unknown outcomes, newest first
-	answeredAt time.Time                   // the last call whose outcome was known
-	inARow     int                         // how often another payment has had an unknown outcome since then
-	failedKey  store.Key                   // the last of those payments
-	candidate  Control                     // the last call, if it succeeded right after a failure
+	counted        [2 * minBurstSize]store.Key // the latest payments with unknown outcomes, newest first
+	answeredAt     time.Time                   // the last call whose outcome was known
+	failedPayments int                         // unknown outcomes since then; consecutive retries count once
+	failedKey      store.Key                   // the key of the last of those
+	candidate      Control                     // the last call, if it succeeded right after a failure
 }
 
 // An Attempt is a finished run of a handler. Leave out crashes, shutdowns and panics, which say nothing about the
@@ -107,7 +107,7 @@ func (c *BurstCounter) Learn(b Burst, p Pace) {
 	wasOpen := c.Burst.IsOpen()
 	c.Burst = c.Burst.Merge(b, p)
 	if wasOpen && !c.Burst.IsOpen() { // Otherwise the next isolated failure would revive the burst.
-		c.unknown, c.run, c.inARow = 0, 0, 0
+		c.unknown, c.run, c.failedPayments = 0, 0, 0
 	}
 }
 
@@ -138,13 +138,13 @@ func (c *BurstCounter) countUnknown(a Attempt, s store.Step, now time.Time, p Pa
 	if isRepeat && included && c.Burst.IsOpen() && !a.wasVoided() { // It is a probe.
 		return c.noteFailure(a, false, now, p)
 	}
-	if c.inARow == 0 || a.Ended.Key != c.failedKey {
-		c.inARow++
+	if c.failedPayments == 0 || a.Ended.Key != c.failedKey {
+		c.failedPayments++
 	}
 	c.failedKey = a.Ended.Key
 	// A few ordered groups never make enough calls for a burst. But if a retry fails while other payments fail too and
 	// none succeeds, every further retry could pay again.
-	isStalled := isRepeat && c.inARow > 1 && now.Sub(c.answeredAt) >= p.Minutes(quietPeriod)
+	isStalled := isRepeat && c.failedPayments > 1 && now.Sub(c.answeredAt) >= p.Minutes(quietPeriod)
 	if isRepeat && !included && !isNewHere && !isStalled {
 		return c.noteFailure(a, false, now, p)
 	}
@@ -194,8 +194,8 @@ func (c *BurstCounter) countAnswer(a Attempt, s store.Step, now time.Time, p Pac
 	if c.seemsToOweNothing(a.Ended, s) && !wasUnknown {
 		return false
 	}
-	followsFailure := c.inARow > 0
-	c.answeredAt, c.inARow, c.candidate = now, 0, Control{}
+	followsFailure := c.failedPayments > 0
+	c.answeredAt, c.failedPayments, c.candidate = now, 0, Control{}
 	if !c.Burst.IsOpen() || s.State != store.StepCompleted {
 		return false
 	}

@@ -26,6 +26,7 @@ type countedProcess struct {
 //	n  it is unknown in a new step        U  it finds the provider unavailable
 //	s  the first payment is unknown again z  a success that returns its downstream key
 //	o  a payment of two minutes ago is unknown again
+//	Z  like R, but it returns its downstream key
 //	-  no attempt, but three minutes pass
 func (p *countedProcess) play(script string) rules.Burst {
 	if p.counters == nil {
@@ -44,7 +45,7 @@ func (p *countedProcess) play(script string) rules.Burst {
 		if c == 's' {
 			claimed.Key.ID, c = "1", 'r'
 		}
-		if strings.ContainsRune("rRnU", c) {
+		if strings.ContainsRune("rRnUZ", c) {
 			claimed.CreatedAt, claimed.UnknownEffect = noon, store.UnknownEffectOpen
 			claimed.Steps = []store.Step{{Name: "pay/1", State: store.StepUnknown}}
 		}
@@ -54,9 +55,12 @@ func (p *countedProcess) play(script string) rules.Burst {
 		}
 		ended := claimed
 		switch c {
-		case '.', 'R', 'z':
+		case '.', 'R', 'z', 'Z':
 			ended.State, ended.Steps = store.StateCompleted, []store.Step{{Name: "pay/1", State: store.StepCompleted}}
-			ended.Steps[0].ProviderID = cmp.Or(map[rune]string{'z': ended.DownstreamKey("pay/1", 0)}[c], "re_1")
+			ended.Steps[0].ProviderID = "re_1"
+			if c == 'z' || c == 'Z' {
+				ended.Steps[0].ProviderID = ended.DownstreamKey("pay/1", 0)
+			}
 		case 'x', 'r':
 			ended.State, ended.Steps = store.StateUnknown, []store.Step{{Name: "pay/1", State: store.StepUnknown}}
 		case 'n':
@@ -126,6 +130,7 @@ func TestControlsAreTheSuccessesAroundTheEndOfTheBurst(t *testing.T) {
 		"xxxxx....":      "[] [6 7 8] []",
 		"xxxxx.x.x..x.":  "[6 8] [13] []", // 10 and 11 may have come after the outage.
 		".xxxxxzxzxz":    "[] [] []",      // They owed nothing, so no lookup can find them.
+		".xxxxx-Z":       "[] [] [7]",     // A retry after an unknown outcome has called the provider.
 		"xxxxxzxzxz":     "[6 8] [10] []", // The provider has no ids.
 		"xxxxxR":         "[] [] []",      // The burst is not over, so this may be a healthy bank's retry.
 		"xxxxx.-R":       "[] [6] [7]",

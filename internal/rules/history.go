@@ -9,8 +9,8 @@ import (
 )
 
 // This file keeps a record's history, which tells support staff why an operation was late and which attempt paid. The
-// entries ride along with the writes that [Rules.Apply] has decided on. No rule reads them, so they are not part of the
-// state machine, and nothing breaks if an older release drops them.
+// entries are added to the writes that [Rules.Apply] has decided on. No rule reads them, so they are not part of the
+// state machine, and an older release can safely drop them.
 
 // The values of [store.HistoryEntry].Event. They are stored, so they must never change.
 const (
@@ -35,6 +35,7 @@ const (
 )
 
 const (
+	// maxHistoryEntries is small because DynamoDB bills each write of a record by its whole size.
 	maxHistoryEntries = 8
 	// maxHistoryNameBytes bounds the names of steps and operators, so that a full history takes under 6 KiB.
 	maxHistoryNameBytes = 100
@@ -43,7 +44,7 @@ const (
 // NoteHistory adds to d.Next the entries for the write that ev has caused in before. It passes the errors of attempts
 // through redact, because the history keeps them for much longer than a record's reason.
 func NoteHistory(before *store.Record, ev Event, d Decision, now time.Time, redact func(string) string) {
-	h := historian{before: before, next: d.Next, now: now.UTC().Truncate(time.Millisecond)}
+	h := historyWriter{before: before, next: d.Next, now: now.UTC().Truncate(time.Millisecond)}
 	if d.Incident&outcome.IncidentLeaseExpired != 0 {
 		h.addForAttempt(HistoryCrashed, before, "")
 	}
@@ -80,15 +81,15 @@ func NoteHistory(before *store.Record, ev Event, d Decision, now time.Time, reda
 	h.dropErrorsOfSecretResult()
 }
 
-// A historian describes the change from before to next in next's history.
-type historian struct {
+// A historyWriter describes the change from before to next in next's history.
+type historyWriter struct {
 	before, next *store.Record
 	now          time.Time
 }
 
 // add appends an entry. To stay short, the history keeps only the first and the last of a run of similar entries, as in
 // an outage. If it is still full, it drops its second entry, because the first shows how the trouble began.
-func (h historian) add(e store.HistoryEntry) {
+func (h historyWriter) add(e store.HistoryEntry) {
 	e.At = h.now
 	e.Step = TruncateReason(e.Step, maxHistoryNameBytes)
 	e.Operator = TruncateReason(e.Operator, maxHistoryNameBytes)
@@ -112,7 +113,7 @@ func (h historian) add(e store.HistoryEntry) {
 }
 
 // addForAttempt adds an entry about the last attempt, and about the step that is interrupted in rec.
-func (h historian) addForAttempt(event string, rec *store.Record, text string) {
+func (h historyWriter) addForAttempt(event string, rec *store.Record, text string) {
 	h.add(store.HistoryEntry{
 		Event: event, Step: interruptedStepName(rec), AttemptAt: h.before.Lease.ClaimedAt, Text: text,
 	})
@@ -124,11 +125,11 @@ func interruptedStepName(rec *store.Record) string {
 }
 
 // isRetry reports whether the last attempt was not the first.
-func (h historian) isRetry() bool { return h.before.CreatedAt.Before(h.before.Lease.ClaimedAt) }
+func (h historyWriter) isRetry() bool { return h.before.CreatedAt.Before(h.before.Lease.ClaimedAt) }
 
 // endsLookupWithoutResult reports whether ev replaces the lease of a lookup that has stored nothing. A lookup that
 // fails makes no write, so this is the first chance to note it.
-func (h historian) endsLookupWithoutResult(ev Event) bool {
+func (h historyWriter) endsLookupWithoutResult(ev Event) bool {
 	token := h.before.Reconcile.Owner
 	if token == "" || IsHeld(h.before) || h.next.Reconcile.Owner == token {
 		return false
@@ -139,7 +140,7 @@ func (h historian) endsLookupWithoutResult(ev Event) bool {
 }
 
 // noteRefusal notes that a claim found it unsafe to start the next attempt, for example after a deploy.
-func (h historian) noteRefusal(o outcome.Outcome) {
+func (h historyWriter) noteRefusal(o outcome.Outcome) {
 	code := h.next.ReasonCode
 	if o != outcome.Claimed && code != "" && code != h.before.ReasonCode && code != store.ReasonCrashed {
 		h.add(store.HistoryEntry{Event: HistoryNotRetried, Text: h.next.Reason})
@@ -148,7 +149,7 @@ func (h historian) noteRefusal(o outcome.Outcome) {
 
 // noteRetriedSteps notes each step that an earlier attempt started and this one has completed. The start time of any
 // other step already shows when it paid.
-func (h historian) noteRetriedSteps() (noted bool) {
+func (h historyWriter) noteRetriedSteps() (noted bool) {
 	for _, step := range h.next.Steps {
 		if step.State != store.StepCompleted || !h.isRetry() || !step.StartedAt.Before(h.before.Lease.ClaimedAt) {
 			continue
@@ -162,7 +163,7 @@ func (h historian) noteRetriedSteps() (noted bool) {
 }
 
 // addSuccess notes the last attempt's success. A provider that deduplicates may only have replayed an earlier one.
-func (h historian) addSuccess(event, step string) {
+func (h historyWriter) addSuccess(event, step string) {
 	h.add(store.HistoryEntry{
 		Event: event, Step: step, AttemptAt: h.before.Lease.ClaimedAt,
 		OrEarlier: h.isRetry() && reliesOnDownstreamKey(h.before),
@@ -170,13 +171,13 @@ func (h historian) addSuccess(event, step string) {
 }
 
 // noteCompletion does not claim a side effect, because the steps may have paid earlier or been declined.
-func (h historian) noteCompletion() {
+func (h historyWriter) noteCompletion() {
 	if !h.noteRetriedSteps() && len(h.next.History) > 0 && h.before.State != store.StateCompleted {
 		h.addSuccess(HistoryFinished, "")
 	}
 }
 
-func (h historian) noteRelease(e ReleaseClaim, text string) {
+func (h historyWriter) noteRelease(e ReleaseClaim, text string) {
 	switch {
 	case e.Cause == CauseNeverStarted, e.Cause == CauseWithdrawn: // No attempt was made.
 	case e.Cause == CausePlainError && h.next.HasUnknownOutcome():
@@ -188,7 +189,7 @@ func (h historian) noteRelease(e ReleaseClaim, text string) {
 	}
 }
 
-func (h historian) noteFailure(event, text string) {
+func (h historyWriter) noteFailure(event, text string) {
 	h.noteRetriedSteps()
 	if h.next.State == store.StateUnknown { // The rules may not have trusted the error.
 		event = HistoryUnknown
@@ -196,7 +197,7 @@ func (h historian) noteFailure(event, text string) {
 	h.addForAttempt(event, h.next, text)
 }
 
-func (h historian) noteResolution(e Resolve) {
+func (h historyWriter) noteResolution(e Resolve) {
 	entry := store.HistoryEntry{Step: interruptedStepName(h.before), Operator: e.Operator}
 	tookEffect := e.StepTookEffect || e.To == store.StateCompleted
 	if tookEffect && (entry.Step != "" || h.before.HasUnknownOutcome()) {
@@ -226,7 +227,7 @@ func (h historian) noteResolution(e Resolve) {
 	h.add(entry)
 }
 
-func (h historian) noteOverride(e OperatorOverride) {
+func (h historyWriter) noteOverride(e OperatorOverride) {
 	entry := store.HistoryEntry{Operator: e.Operator, Text: e.Reason}
 	switch e.Action {
 	case ActionAllowRetry:
@@ -245,7 +246,7 @@ func (h historian) noteOverride(e OperatorOverride) {
 
 // dropErrorsOfSecretResult removes the attempts' errors if the handler opted out of storing its result, because they
 // may quote it. finalizeStepsOnCompletion does the same for the steps.
-func (h historian) dropErrorsOfSecretResult() {
+func (h historyWriter) dropErrorsOfSecretResult() {
 	if h.next.State != store.StateCompleted || h.next.Result == nil || h.next.Result.Replay == store.ReplayStored {
 		return
 	}

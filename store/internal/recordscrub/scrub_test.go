@@ -54,6 +54,10 @@ func TestLabelsAndIDsAreNotKeptForever(t *testing.T) {
 			store.Record{State: completed, Labels: labels, Steps: paid("1"), Result: &store.Result{Body: []byte("1")}},
 			store.Record{State: completed, Steps: paid(""), Result: archived},
 		},
+		"only a history": {
+			store.Record{State: completed, History: []store.HistoryEntry{{Text: "no card for ann"}}, Result: archived},
+			store.Record{State: completed, Result: archived},
+		},
 		"completed without a result": {
 			store.Record{State: completed, Steps: paid("1")},
 			store.Record{State: completed, Steps: paid(""), Result: archived},
