@@ -208,7 +208,7 @@ func (s *statementReader) signOfCheckedAmount(i int, cell string) string {
 	if s.amountColumn == "" || s.header[i] != s.amountColumn {
 		return ""
 	}
-	if sign, _ := amountSign(foldValue(cell)); isKnownSign(sign) {
+	if sign, isAmount := amountSign(foldValue(cell)); isAmount {
 		return strconv.Quote(s.amountColumn+"="+sign) + "\n"
 	}
 	return ""

@@ -36,7 +36,7 @@ func TestColumnOfAnAmountCheckNeedsAFlagIfItsSignsDiffer(t *testing.T) {
 	columns := compare.StatementColumns{
 		ID: "id", Amount: "Betrag", Statuses: map[string]compare.LineStatus{"status=booked": compare.LinePaid},
 	}
-	for amount, want := range map[string]bool{"-10,02": true, "10,02": false} {
+	for amount, want := range map[string]bool{"-10,02": true, "10,02": false, "10,02 H": false} {
 		text := "id;status;Betrag\n1;booked;-5,00\n2;booked;" + amount + "\n"
 		lines := must(compare.ReadStatement("bank.csv", strings.NewReader(text), columns))
 		if got := lines[1].Status == compare.LinePaid; got != want {

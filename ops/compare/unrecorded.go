@@ -49,8 +49,10 @@ func (c *statementComparer) compareOnlyPayment(s *stepWithStatementLines, lines 
 }
 
 // pendingPattern matches the usual statuses of a payment that can still fail, in sharedLineMetadata.statusCells.
+// It also matches a wildcard in such a column, which hides the status.
 var pendingPattern = regexp.MustCompile(
-	`=[^\n]*(pend|pdng|processing|progress|transit|submitted|queued|scheduled|initiated|vorgemerkt|attente)`)
+	`(state|result)=\*|=([^\n]*[^a-z])?pend|=[^\n]*` +
+		`(pdng|processing|progress|transit|submitted|queued|scheduled|initiated|requires|unclaimed|vorgemerkt|attente)`)
 
 func (l StatementLine) isFinalPayment() bool {
 	return l.Status == LinePaid && !pendingPattern.MatchString(l.metadata().statusCells)
@@ -102,7 +104,7 @@ func (c *statementComparer) doubtAbout(p unrecordedPayment, hasOtherFinding bool
 	case p.hasFailure:
 		return "the step also has a declined or returned line"
 	case p.isPending: // If it has failed since the download, the operation would complete unpaid.
-		return "the payment is only pending"
+		return "the payment may be only pending"
 	case len(c.Steps) > 0 && !includesStep(c.Steps, p.step.step): // Its amount was not checked either.
 		return "the step is not one of those to compare"
 	case p.amountIsOff: // The line may be something else with the same reference, such as a fee.
