@@ -10,7 +10,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/claimonce/claimonce/internal/stdext/jsondecode"
+	"github.com/claimonce/claimonce/internal/jsondecode"
 )
 
 // This file parses a JSON Lines export, which an operator may have edited.

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
-	"github.com/claimonce/claimonce/internal/stdext/csvtable"
+	"github.com/claimonce/claimonce/internal/csvtable"
 )
 
 // This file opens the files that commands read. It is the only place that decodes their text and limits their size.

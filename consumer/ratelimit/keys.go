@@ -10,7 +10,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/internal/stdext/configcheck"
+	"github.com/claimonce/claimonce/internal/configcheck"
 )
 
 // Config holds the settings of [New].

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/detachedctx"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/sentinel"
-	"github.com/claimonce/claimonce/internal/stdext/backoff"
-	"github.com/claimonce/claimonce/internal/stdext/detachedctx"
 )
 
 // A claim on a key is valid until its lease expires, after which other workers presume the owner dead. This file renews

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/claimonce/claimonce/internal/stdext/jsondecode"
+	"github.com/claimonce/claimonce/internal/jsondecode"
 )
 
 // Two settings use JSON Pointers to specify which parts of a body matter when requests are compared. Select picks the

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/stdext/backoff"
-	"github.com/claimonce/claimonce/internal/stdext/safecall"
+	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/safecall"
 	"github.com/claimonce/claimonce/store"
 )
 

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/stdext/detachedctx"
+	"github.com/claimonce/claimonce/internal/detachedctx"
 )
 
 // ForEach calls apply for the given dead letters, starting at most perSecond calls a second, or without a limit if that

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/stdext/backoff"
-	"github.com/claimonce/claimonce/internal/stdext/configcheck"
-	"github.com/claimonce/claimonce/internal/stdext/safecall"
+	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/configcheck"
+	"github.com/claimonce/claimonce/internal/safecall"
 )
 
 // A Trail is an audit log. It turns transitions, such as the claim or the completion of an operation, into entries, and

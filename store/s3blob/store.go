@@ -17,7 +17,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
-	"github.com/claimonce/claimonce/internal/stdext/configcheck"
+	"github.com/claimonce/claimonce/internal/configcheck"
 	"github.com/claimonce/claimonce/store"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/testkit/fakebank"
+	"github.com/claimonce/claimonce/testkit/fakebank"
 )
 
 // describeSetup returns a Markdown list of what the run tested. The script that builds this program and starts the

@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/stdext/backoff"
-	"github.com/claimonce/claimonce/internal/testkit/subprocess"
+	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/testkit/subprocess"
 )
 
 // A workerSupervisor starts the worker processes, disrupts them, and replaces those that exit.

@@ -21,9 +21,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/stdext/backoff"
-	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/backoff"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 const (

@@ -19,8 +19,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
 	"github.com/claimonce/claimonce/internal/aws/ddbinspect"
-	"github.com/claimonce/claimonce/internal/stdext/backoff"
-	"github.com/claimonce/claimonce/internal/stdext/configcheck"
+	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/configcheck"
 	"github.com/claimonce/claimonce/ops/audit"
 )
 

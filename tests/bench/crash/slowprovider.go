@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/stdext/backoff"
-	"github.com/claimonce/claimonce/internal/testkit/fakebank"
+	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/testkit/fakebank"
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 

@@ -3,8 +3,8 @@ package killtest_test
 import (
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/testkit/fakebank"
-	"github.com/claimonce/claimonce/internal/testkit/killpoint"
+	"github.com/claimonce/claimonce/testkit/fakebank"
+	"github.com/claimonce/claimonce/tests/internal/killpoint"
 )
 
 // The table must cover every kill point and every fault. It may expect a step to take effect twice only if the provider

@@ -31,11 +31,11 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/internal/aws/sqsconfig"
-	"github.com/claimonce/claimonce/internal/stdext/backoff"
-	"github.com/claimonce/claimonce/internal/testkit/fakebank"
+	"github.com/claimonce/claimonce/internal/backoff"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
+	"github.com/claimonce/claimonce/testkit/fakebank"
 )
 
 // timeout is the function timeout in seconds. It is also used as the visibility timeout, the minimum that AWS allows.

@@ -8,7 +8,7 @@ import (
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/testkit/fakebank"
+	"github.com/claimonce/claimonce/testkit/fakebank"
 )
 
 // simulatedBank adapts a fakebank.Provider to Bank.

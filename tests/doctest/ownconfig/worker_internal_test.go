@@ -16,10 +16,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/internal/stdext/backoff"
-	"github.com/claimonce/claimonce/internal/testkit/sharedtable"
-	"github.com/claimonce/claimonce/internal/testkit/testsetup"
+	"github.com/claimonce/claimonce/internal/backoff"
 	"github.com/claimonce/claimonce/localstack/awstest"
+	"github.com/claimonce/claimonce/testkit/sharedtable"
+	"github.com/claimonce/claimonce/testkit/testsetup"
 )
 
 func TestMain(m *testing.M) {

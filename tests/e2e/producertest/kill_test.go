@@ -14,9 +14,9 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
-	"github.com/claimonce/claimonce/internal/testkit/killpoint"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/tests/internal/killpoint"
 )
 
 // envAddress is the environment variable that passes the database address to a child process. When it is set, the test

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/riverqueue/river"
 
-	"github.com/claimonce/claimonce/internal/stdext/backoff"
+	"github.com/claimonce/claimonce/internal/backoff"
 	"github.com/claimonce/claimonce/tests/bench/crash"
 	"github.com/claimonce/claimonce/tests/bench/report"
 	"github.com/claimonce/claimonce/tests/bench/task"

@@ -6,9 +6,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/killpoint"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
+	"github.com/claimonce/claimonce/tests/internal/killpoint"
 )
 
 // A killingStore adds kill points around record writes. It embeds the concrete store, as postgres.Tx requires.
