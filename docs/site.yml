@@ -15,19 +15,15 @@ nav:
       - Refunds and payments: refunds.md
       - Migrate a consumer: migrating.md
       - Migrate pending rows: migrating-pending-rows.md
-      - Testing: testing.md
-      - Testing on LocalStack: localstack.md
-      - How it works: how-it-works.md
-      - Guarantees: guarantees.md
+      - Testing and LocalStack: testing.md
+      - Guarantees and states: guarantees.md
       - Limitations: limitations.md
   - Guides:
       - Idempotency keys: keys.md
       - Retries and dead letters: retries.md
       - Scaling, routing, shutdown: workers.md
       - Payment providers: providers.md
-      - Where side effects go: side-effects.md
-      - Steps and sagas: steps.md
-      - Payouts: payouts.md
+      - Steps and side effects: steps.md
   - Integrations:
       - Kafka: kafka.md
       - AWS Lambda: lambda.md

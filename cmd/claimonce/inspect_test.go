@@ -203,7 +203,7 @@ func withDerivedState(rec store.Record, state string) store.Record {
 }
 
 func TestStateNamesMatchAcrossDocsCLIAndConsole(t *testing.T) {
-	statesPage, err := os.ReadFile("../../docs/how-it-works.md")
+	statesPage, err := os.ReadFile("../../docs/guarantees.md")
 	basetest.Must(t, err)
 	rows := regexp.MustCompile("(?m)^\\| `(.+)` \\|.*\\| (yes|no) \\|$").FindAllStringSubmatch(string(statesPage), -1)
 	withCLI(t, func(t *testing.T, h *harness) {
@@ -229,8 +229,8 @@ func TestStateNamesMatchAcrossDocsCLIAndConsole(t *testing.T) {
 				}
 			})
 		}
-		basetest.WantEqual(t, "causes in docs/how-it-works.md", len(causes), int(triage.CauseNone)+1)
-		basetest.WantEqual(t, "states in docs/how-it-works.md", len(states), len(triage.ListableStates()))
+		basetest.WantEqual(t, "causes in docs/guarantees.md", len(causes), int(triage.CauseNone)+1)
+		basetest.WantEqual(t, "states in docs/guarantees.md", len(states), len(triage.ListableStates()))
 	})
 }
 

@@ -50,7 +50,7 @@ func (d *newKeyDrill) deployHandler(f func(context.Context, *dedupe.Operation, n
 	d.deploy(func(c *consumer.Config) { c.Handler = consumer.JSON(f) })
 }
 
-// addEntry ignores an ID that is already in the ledger, like the function of that name in docs/side-effects.md.
+// addEntry ignores an ID that is already in the ledger, like the function of that name in docs/steps.md.
 func (d *newKeyDrill) addEntry(id string, cents int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -89,7 +89,7 @@ func ensureResources(ctx context.Context, cfg aws.Config, opts options, report *
 func ensureTable(ctx context.Context, client *dynamodb.Client, table string, report *resourceReport) error {
 	plan, err := dynamo.PlanSetup(ctx, client, table)
 	if e, ok := errors.AsType[*awshttp.ResponseError](err); ok && e.HTTPStatusCode() == http.StatusNotImplemented {
-		return fmt.Errorf("this server has no DynamoDB; see docs/localstack.md#without-docker: %w", err)
+		return fmt.Errorf("this server has no DynamoDB; see docs/testing.md#without-docker: %w", err)
 	}
 	if err != nil {
 		return err

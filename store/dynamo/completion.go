@@ -24,7 +24,7 @@ import (
 // once, even with [dedupe.AtLeastOnce].
 //
 // If the handler also calls a provider, keep the recovery strategy that you chose for that provider, leave
-// Transactional unset, and call Tx after the last step. See docs/side-effects.md.
+// Transactional unset, and call Tx after the last step. See docs/steps.md.
 //
 // DynamoDB evaluates the writes only after the handler has returned, so handle a failed condition with
 // [dedupe.Operation.OnRejected]. Tx itself fails with [store.ErrMisconfigured] unless the client's store is or embeds a

@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
-// This file verifies the statements in docs/side-effects.md that can be tested without PostgreSQL.
+// This file verifies the statements in docs/steps.md that can be tested without PostgreSQL.
 
 func TestSameKeyIsSafeOnlyIfEveryProviderHonorsKeys(t *testing.T) {
 	basetest.SkipUnlessLong(t)

@@ -1,4 +1,4 @@
-# Runs the setup program, the worker, the commands in localstack/README.md and the tests in docs/localstack.md.
+# Runs the setup program, the worker, the commands in localstack/README.md and the tests in docs/testing.md.
 # They use the fixed ports shown in the documentation.
 # shellcheck shell=bash
 

@@ -1,6 +1,6 @@
 // Package pay sends payouts through a bank that ignores idempotency keys, responds "pending", and reports the outcome
 // days later. To use it, copy the package, implement [Bank], and keep either dynamo.go or postgres.go. See
-// docs/payouts.md for details.
+// examples/payout/README.md for details.
 //
 // claimonce makes sure that each try orders at most one transfer. The payouts table makes sure that a new try begins
 // only after the previous one has failed.

@@ -142,7 +142,7 @@ test('documentation site', async (t) => {
       const page = await visit(t, browser, site, { viewport, colorScheme, isMobile: viewport === phone });
       assert.match(await page.locator('article pre').first().innerText(), /consumer\.Run/);
       await screenshot(page, `site-home-${viewport.width}-${colorScheme}`);
-      for (const name of ['jobs', 'refunds', 'how-it-works']) {
+      for (const name of ['jobs', 'refunds', 'guarantees']) {
         await page.locator(`article a[href^="${name}/"]`).first().click();
         await page.waitForURL((url) => url.href.startsWith(urlOf(name)));
         await checkDiagrams(page, markdownOf(name));
