@@ -9,11 +9,46 @@ import (
 	"log"
 	"net/http"
 	"net/http/httptest"
+	"sync/atomic"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/provider"
 	"github.com/claimonce/claimonce/store/memstore"
 )
+
+func ExampleNewHTTPClient() {
+	var payments atomic.Int32
+	bank := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/refunds" {
+			payments.Add(1)
+			panic(http.ErrAbortHandler) // The bank pays, and then the connection breaks.
+		}
+	}))
+	defer bank.Close()
+
+	client := provider.NewHTTPClient()
+	post := func(path string) error {
+		req, err := http.NewRequestWithContext(context.Background(), http.MethodPost, bank.URL+path, nil)
+		if err != nil {
+			return err
+		}
+		req.Header.Set("Idempotency-Key", "refund-17")
+		resp, err := client.Do(req)
+		if err != nil {
+			return err
+		}
+		return resp.Body.Close()
+	}
+
+	// http.DefaultClient would reuse the login's connection, and send the refund again when that connection broke.
+	fmt.Println("login failed:", post("/login") != nil)
+	fmt.Println("refund failed:", post("/refunds") != nil)
+	fmt.Println("payments:", payments.Load())
+	// Output:
+	// login failed: false
+	// refund failed: true
+	// payments: 1
+}
 
 func ExampleError() {
 	bank := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -27,7 +62,7 @@ func ExampleError() {
 			return "", dedupe.NotCommitted(err)
 		}
 		req.Header.Set("Idempotency-Key", downstreamKey)
-		resp, err := bank.Client().Do(req)
+		resp, err := provider.NewHTTPClient().Do(req)
 		if err == nil {
 			defer func() { _ = resp.Body.Close() }()
 		}
@@ -62,7 +97,7 @@ func ExampleReadOnly() {
 			return "", dedupe.NotCommitted(err)
 		}
 		req.Header = header
-		resp, err := bank.Client().Do(req)
+		resp, err := provider.NewHTTPClient().Do(req)
 		if err != nil {
 			return "", provider.Error(ctx, nil, err)
 		}
@@ -121,7 +156,7 @@ func ExampleClassifier() {
 			return "", dedupe.NotCommitted(err)
 		}
 		req.Header.Set("Idempotency-Key", downstreamKey)
-		resp, err := bank.Client().Do(req)
+		resp, err := provider.NewHTTPClient().Do(req)
 		if err == nil {
 			defer func() { _ = resp.Body.Close() }()
 		}
@@ -156,7 +191,7 @@ func ExampleStatusError() {
 		if err != nil {
 			return 0, err
 		}
-		resp, err := bank.Client().Do(req)
+		resp, err := provider.NewHTTPClient().Do(req)
 		if err != nil {
 			return 0, err
 		}
@@ -202,7 +237,7 @@ func ExampleInconclusive() {
 		if err != nil {
 			return "", dedupe.NotCommitted(err)
 		}
-		resp, err := bank.Client().Do(req)
+		resp, err := provider.NewHTTPClient().Do(req)
 		if err == nil {
 			defer func() { _ = resp.Body.Close() }()
 		}

@@ -64,7 +64,9 @@ func TestSecondRequestIsBlockedWithActionableReason(t *testing.T) {
 		onBothProtocols(t, name, func(t *testing.T, b *bank) {
 			r := inStep(t, func(ctx context.Context) error { return effect(ctx, b) })
 			b.want(t, r.State, inDoubt, 1)
-			for _, want := range []string{"a second HTTP request", "retries, failovers", "provider.ReadOnly"} {
+			for _, want := range []string{
+				"a second HTTP request", "provider.NewHTTPClient", "retries, failovers", "provider.ReadOnly",
+			} {
 				if !strings.Contains(r.Record.Reason, want) {
 					t.Errorf("got reason %q, want it to contain %q", r.Record.Reason, want)
 				}

@@ -9,6 +9,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/provider"
 )
 
 // This file tests the status check in docs/jobs.md. That guide's worker is in package firstjob.
@@ -33,7 +34,7 @@ func TestJobThatChecksTheStatusIsRetried(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		return sendAndCheckStatus(&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}, req)
+		return sendAndCheckStatus(provider.NewHTTPClient(), req)
 	})
 	cfg := consumer.Config{Operation: "mail", Handler: job, Recovery: dedupe.AtLeastOnce()}
 	if got := consumertest.New(t).Run(cfg, refundMessage); got != consumertest.Completed || requests.Load() != 2 {

@@ -9,7 +9,7 @@
 //	}
 //
 // Use this package only with a server that promises to honor the header, such as one that uses package idemhttp. Any
-// other server executes every retry. For payments, set Base to the HTTP/1 transport in docs/providers.md, so that the
+// other server executes every retry. For payments, set Base to provider.NewHTTPClient().Transport, so that the
 // retries don't share a dead connection.
 //
 // To set a timeout, use the request's context rather than [net/http.Client.Timeout], whose error would hide
