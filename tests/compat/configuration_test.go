@@ -155,7 +155,7 @@ func renderTable(name string, settings []setting) string {
 	for _, s := range settings {
 		purpose := commentToMarkdown(s.purpose)
 		if s.hasMore {
-			purpose += " [More in `go doc`](#read-the-full-comment)."
+			purpose += " [More](#read-the-full-comment)."
 		}
 		fmt.Fprintf(&table, "| **`%s`** `%s` | %s | %s |\n",
 			s.name, s.goType, commentToMarkdown(s.defaultValue), purpose)
