@@ -27,6 +27,9 @@ var notConfiguration = []string{
 	"adaptertest.Harness", "storetest.Harness", "awstest.Fault",
 }
 
+// onlyInGoDoc lists the config structs that the page leaves out, because only a custom operator tool sets them.
+var onlyInGoDoc = []string{"admin.Client", "admin.Routing", "kafkaadmin.Queue", "sqsadmin.Queue"}
+
 var (
 	// defaultSentences find a setting's default in its comment. The first one that matches wins.
 	defaultSentences = []*regexp.Regexp{
@@ -50,7 +53,8 @@ type setting struct {
 func TestConfigurationPageListsEverySetting(t *testing.T) {
 	structs, page := configStructs(t), readFile(t, configurationPage)
 	for name, settings := range structs {
-		if marker := "<!-- settings: " + name + " -->"; !strings.Contains(page, marker) {
+		marker := "<!-- settings: " + name + " -->"
+		if !strings.Contains(page, marker) && !slices.Contains(onlyInGoDoc, name) {
 			t.Errorf("add %s and <!-- end --> to docs/configuration.md, and run make golden", marker)
 		}
 		for _, s := range settings {

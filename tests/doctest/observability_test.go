@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 )
 
-// This file tests the code samples in docs/observability.md.
+// This file tests what docs/observability.md says about the log.
 
 func jobFailingOnce() func(context.Context) error {
 	var failed atomic.Bool
