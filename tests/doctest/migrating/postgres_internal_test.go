@@ -21,6 +21,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/provider"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/store/postgres"
 	"github.com/claimonce/claimonce/testkit/pgtest"
@@ -122,7 +123,8 @@ func resetService(t *testing.T, db *pgxpool.Pool, w *consumertest.Worker) testSe
 	server := httptest.NewServer(bank)
 	t.Cleanup(server.Close)
 	w.UseConfiguredStore = true
-	return testService{&Service{db: db, oldGateway: bank, gateway: &Gateway{server.URL, server.Client()}}, t, bank, w}
+	gateway := &Gateway{server.URL, provider.NewHTTPClient()}
+	return testService{&Service{db: db, oldGateway: bank, gateway: gateway}, t, bank, w}
 }
 
 func newService(t *testing.T) testService {

@@ -65,7 +65,7 @@ func Run(ctx context.Context, cfg consumer.Config) error {
 // A Gateway is the service's client for its provider.
 type Gateway struct {
 	URL  string
-	HTTP *http.Client
+	HTTP *http.Client // from provider.NewHTTPClient
 }
 
 // Charge sends one request and returns the provider's id for the charge.
