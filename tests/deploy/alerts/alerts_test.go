@@ -16,7 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/testkit/alarmtest"
+	"github.com/claimonce/claimonce/tests/internal/alarmtest"
 )
 
 const (

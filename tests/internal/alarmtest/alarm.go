@@ -14,8 +14,7 @@ import (
 // An Alarm holds the arguments of an aws_cloudwatch_metric_alarm resource that determine when it fires. Its methods
 // panic on a setting that this package does not model.
 type Alarm struct {
-	Description string
-	Actions     string // the text of alarm_actions, such as "var.alarm_actions"
+	Actions string // the text of alarm_actions, such as "var.alarm_actions"
 
 	Queries    map[string]MetricStatistic // keyed by query ID; an alarm without an expression has exactly one
 	Expression string                     // metric math expression that refers to the query IDs

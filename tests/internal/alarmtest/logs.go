@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -39,18 +38,16 @@ var plainTerms = regexp.MustCompile(`^\w+( -?\w+)*$`)
 // NewLogGroup returns a log group with the filters in log_alarms.tf. Each pattern must be a list of plain terms.
 func NewLogGroup(t *testing.T) *LogGroup {
 	t.Helper()
-	p := terraformAlarmParser{t: t}
+	m := newModule(t)
 	g := &LogGroup{pending: SamplesByMetric{}}
-	for _, b := range parseHCLFile(t, "log_alarms.tf").blocks {
-		if !strings.Contains(b.header, `"aws_cloudwatch_log_metric_filter"`) {
-			continue
+	for _, b := range m.resources("log_alarms.tf", "aws_cloudwatch_log_metric_filter") {
+		pattern, metric := argument[string](m, b, "pattern"), b.Body.Blocks[0]
+		if !plainTerms.MatchString(pattern) {
+			t.Fatalf("%s: got the pattern %q, want plain terms", b.DefRange(), pattern)
 		}
-		pattern, metric := p.stringArgument(b, "pattern"), b.blocks[0]
-		value, err := strconv.ParseFloat(p.stringArgument(metric, "value"), 64)
-		if !plainTerms.MatchString(pattern) || err != nil {
-			t.Fatalf("%s: want a filter with plain terms and a constant value", b.name)
-		}
-		g.filters = append(g.filters, metricFilter{strings.Fields(pattern), p.stringArgument(metric, "name"), value})
+		g.filters = append(g.filters, metricFilter{
+			strings.Fields(pattern), argument[string](m, metric, "name"), argument[float64](m, metric, "value"),
+		})
 	}
 	return g
 }

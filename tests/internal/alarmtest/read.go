@@ -4,60 +4,72 @@ import (
 	"cmp"
 	"io/fs"
 	"os"
-	"regexp"
-	"strconv"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/hcl/v2"
+	"github.com/hashicorp/hcl/v2/hclsyntax"
+	"github.com/zclconf/go-cty/cty"
+	"github.com/zclconf/go-cty/cty/convert"
+	"github.com/zclconf/go-cty/cty/gocty"
+
+	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 // ReadTerraformAlarms returns the CloudWatch alarms defined in a file in ops/deploy/terraform, keyed by resource name,
-// so that a test can check whether they would fire in a simulated incident. Variables take their default values, and
-// resources named in skip are omitted.
+// so that a test can check whether they would fire in a simulated incident. Resources named in skip are omitted.
 //
-// It is not a full HCL parser and relies on the layout that terraform fmt produces. Every argument that affects when an
-// alarm fires must be a literal or a variable, or depend only on whether ticket_actions is set. It is assumed to be.
+// Every argument that affects when an alarm fires may refer only to variables. They take their default values, except
+// for ticket_actions, which is assumed to be set.
 func ReadTerraformAlarms(t *testing.T, file string, skip ...string) map[string]Alarm {
 	t.Helper()
-	r := terraformAlarmParser{t: t, defaults: map[string]string{}}
-	for _, v := range parseHCLFile(t, "variables.tf").blocks {
-		r.defaults["var."+v.name] = v.arguments["default"]
-	}
-	skipped := map[string]bool{}
-	for _, name := range skip {
-		skipped[name] = true
-	}
+	m := newModule(t)
 	alarms := map[string]Alarm{}
-	for _, b := range parseHCLFile(t, file).blocks {
-		if strings.Contains(b.header, `"aws_cloudwatch_metric_alarm"`) && !skipped[b.name] {
-			alarms[b.name] = r.parseAlarm(b)
+	for name, b := range m.resources(file, "aws_cloudwatch_metric_alarm") {
+		if !slices.Contains(skip, name) {
+			alarms[name] = m.alarm(b)
 		}
 	}
 	return alarms
 }
 
-// An hclBlock is a file, a resource, or a block inside a resource.
-type hclBlock struct {
-	header, name string
-	arguments    map[string]string // maps each argument's name to the first line of its value
-	blocks       []*hclBlock
+// A module reads the files of the Terraform module, and fails the test on anything that it cannot evaluate.
+type module struct {
+	t       *testing.T
+	scope   *hcl.EvalContext
+	sources map[string][]byte // the text of each file that has been parsed
 }
 
-var (
-	argumentLine    = regexp.MustCompile(`^(\w+) += (.*?)(?: +# [^"]*)?$`)
-	headerLine      = regexp.MustCompile(`^\w+(?: "(\w+)")* \{$`)
-	variablePattern = regexp.MustCompile(`^var\.\w+$|\$\{var\.\w+\}`)
-	// withoutTickets matches the condition and the branch that applies if ticket_actions is not set.
-	withoutTickets = regexp.MustCompile(`^var\.ticket_actions == null \? \S+ : `)
-)
+func newModule(t *testing.T) module {
+	m := module{t: t, sources: map[string][]byte{}}
+	variables := map[string]cty.Value{}
+	for _, b := range m.parse("variables.tf") {
+		if value, ok := b.Body.Attributes["default"]; ok {
+			variables[b.Labels[0]] = m.evaluate(value)
+		}
+	}
+	variables["ticket_actions"] = cty.ListVal([]cty.Value{cty.StringVal("tickets")})
+	m.scope = &hcl.EvalContext{Variables: map[string]cty.Value{"var": cty.ObjectVal(variables)}}
+	return m
+}
 
-func parseHCLFile(t *testing.T, file string) *hclBlock {
-	t.Helper()
+func (m module) parse(file string) hclsyntax.Blocks {
+	m.sources[file] = readModuleFile(m.t, file)
+	parsed, problems := hclsyntax.ParseConfig(m.sources[file], file, hcl.InitialPos)
+	if problems.HasErrors() {
+		m.t.Fatal(problems)
+	}
+	body, _ := parsed.Body.(*hclsyntax.Body) // ParseConfig documents this type.
+	return body.Blocks
+}
+
+func readModuleFile(t *testing.T, file string) []byte {
 	up := "."
 	for range 6 { // Tests run in their package's directory, so search upward for the repository root.
-		text, err := fs.ReadFile(os.DirFS(up), "ops/deploy/terraform/"+file)
-		if err == nil {
-			return parseHCL(string(text))
+		if text, err := fs.ReadFile(os.DirFS(up), "ops/deploy/terraform/"+file); err == nil {
+			return text
 		}
 		up += "/.."
 	}
@@ -65,54 +77,72 @@ func parseHCLFile(t *testing.T, file string) *hclBlock {
 	return nil
 }
 
-// parseHCL parses text into blocks, using indentation to determine which block each line belongs to.
-func parseHCL(text string) *hclBlock {
-	open := []*hclBlock{{arguments: map[string]string{}}}
-	for line := range strings.Lines(text) {
-		depth := (len(line) - len(strings.TrimLeft(line, " "))) / 2
-		line = strings.TrimSpace(line)
-		if line == "" || depth >= len(open) {
-			continue // A line that is indented further is part of a multi-line value.
-		}
-		open = open[:depth+1]
-		if m := argumentLine.FindStringSubmatch(line); m != nil {
-			open[depth].arguments[m[1]] = withoutTickets.ReplaceAllString(m[2], "")
-		}
-		if m := headerLine.FindStringSubmatch(line); m != nil {
-			inner := &hclBlock{header: line, name: m[1], arguments: map[string]string{}}
-			open[depth].blocks = append(open[depth].blocks, inner)
-			open = append(open, inner)
+// resources returns a file's resources of the given type, keyed by name.
+func (m module) resources(file, resourceType string) map[string]*hclsyntax.Block {
+	found := map[string]*hclsyntax.Block{}
+	for _, b := range m.parse(file) {
+		if b.Type == "resource" && b.Labels[0] == resourceType {
+			found[b.Labels[1]] = b
 		}
 	}
-	return open[0]
+	return found
 }
 
-type terraformAlarmParser struct {
-	t        *testing.T
-	defaults map[string]string
+func (m module) evaluate(a *hclsyntax.Attribute) cty.Value {
+	value, problems := a.Expr.Value(m.scope)
+	if problems.HasErrors() {
+		m.t.Fatal(problems)
+	}
+	return value
 }
 
-func (p terraformAlarmParser) parseAlarm(b *hclBlock) Alarm {
+// argument evaluates a block's argument and converts it as Terraform does. It returns zero if the argument is absent.
+func argument[T string | int | float64](m module, b *hclsyntax.Block, name string) (result T) {
+	a, ok := b.Body.Attributes[name]
+	if !ok {
+		return result
+	}
+	want, err := gocty.ImpliedType(result)
+	basetest.Must(m.t, err)
+	value, err := convert.Convert(m.evaluate(a), want)
+	if err == nil {
+		err = gocty.FromCtyValue(value, &result)
+	}
+	if err != nil {
+		m.t.Fatalf("%s: %v", a.SrcRange, err)
+	}
+	return result
+}
+
+// source returns the text of an argument, for those whose value is known only after Terraform has applied the module.
+func (m module) source(b *hclsyntax.Block, name string) string {
+	a, ok := b.Body.Attributes[name]
+	if !ok {
+		return ""
+	}
+	return string(a.Expr.Range().SliceBytes(m.sources[a.SrcRange.Filename]))
+}
+
+func (m module) alarm(b *hclsyntax.Block) Alarm {
 	a := Alarm{
-		Description:       b.arguments["alarm_description"],
-		Actions:           b.arguments["alarm_actions"],
+		Actions:           m.source(b, "alarm_actions"),
 		Queries:           map[string]MetricStatistic{},
-		EvaluationPeriods: int(p.numberArgument(b, "evaluation_periods")),
-		DatapointsToAlarm: int(p.numberArgument(b, "datapoints_to_alarm")),
-		Comparison:        p.stringArgument(b, "comparison_operator"),
-		Threshold:         p.numberArgument(b, "threshold"),
-		MissingData:       p.stringArgument(b, "treat_missing_data"),
+		EvaluationPeriods: argument[int](m, b, "evaluation_periods"),
+		DatapointsToAlarm: argument[int](m, b, "datapoints_to_alarm"),
+		Comparison:        argument[string](m, b, "comparison_operator"),
+		Threshold:         argument[float64](m, b, "threshold"),
+		MissingData:       argument[string](m, b, "treat_missing_data"),
 	}
-	if b.arguments["metric_name"] != "" {
-		p.addQuery(&a, "metric", b)
+	if b.Body.Attributes["metric_name"] != nil {
+		m.addQuery(&a, "metric", b)
 	}
-	for _, q := range b.blocks {
-		for _, metric := range q.blocks {
-			p.addQuery(&a, p.stringArgument(q, "id"), metric)
+	for _, q := range b.Body.Blocks {
+		for _, metric := range q.Body.Blocks {
+			m.addQuery(&a, argument[string](m, q, "id"), metric)
 		}
-		if expression := p.stringArgument(q, "expression"); expression != "" {
+		if expression := argument[string](m, q, "expression"); expression != "" {
 			if a.Expression != "" {
-				p.t.Fatalf("%s: write the alarm with one expression", b.name)
+				m.t.Fatalf("%s: write the alarm with one expression", b.DefRange())
 			}
 			a.Expression = expression
 		}
@@ -120,41 +150,18 @@ func (p terraformAlarmParser) parseAlarm(b *hclBlock) Alarm {
 	return a
 }
 
-func (p terraformAlarmParser) addQuery(a *Alarm, id string, b *hclBlock) {
+func (m module) addQuery(a *Alarm, id string, b *hclsyntax.Block) {
 	q := MetricStatistic{
-		Metric:    p.stringArgument(b, "metric_name"),
-		Statistic: cmp.Or(p.stringArgument(b, "statistic"), p.stringArgument(b, "stat")),
+		Metric:    argument[string](m, b, "metric_name"),
+		Statistic: cmp.Or(argument[string](m, b, "statistic"), argument[string](m, b, "stat")),
 	}
-	if strings.Contains(b.arguments["dimensions"], "aws_sqs_queue.dead_letters") {
+	if strings.Contains(m.source(b, "dimensions"), "aws_sqs_queue.dead_letters") {
 		q.Metric = DeadLetters + q.Metric
 	}
-	period := time.Duration(p.numberArgument(b, "period")) * time.Second
+	period := time.Duration(argument[int](m, b, "period")) * time.Second
 	if a.Period != 0 && a.Period != period {
-		p.t.Fatalf("%s: all metrics of an alarm need the same period", q.Metric)
+		m.t.Fatalf("%s: all metrics of an alarm need the same period", b.DefRange())
 	}
 	a.Period = period
 	a.Queries[id] = q
-}
-
-// substituteVariableDefaults returns the value of an argument with each variable replaced by its default.
-func (p terraformAlarmParser) substituteVariableDefaults(b *hclBlock, argument string) string {
-	return variablePattern.ReplaceAllStringFunc(b.arguments[argument], func(name string) string {
-		return p.defaults[strings.Trim(name, "${}")]
-	})
-}
-
-func (p terraformAlarmParser) stringArgument(b *hclBlock, argument string) string {
-	text, err := strconv.Unquote(cmp.Or(p.substituteVariableDefaults(b, argument), `""`))
-	if err != nil {
-		p.t.Fatalf("%s %s = %s: want a string or a variable", b.header, argument, b.arguments[argument])
-	}
-	return text
-}
-
-func (p terraformAlarmParser) numberArgument(b *hclBlock, argument string) float64 {
-	n, err := strconv.ParseFloat(cmp.Or(p.substituteVariableDefaults(b, argument), "0"), 64)
-	if err != nil {
-		p.t.Fatalf("%s %s = %s: want a number or a variable", b.header, argument, b.arguments[argument])
-	}
-	return n
 }

@@ -1,4 +1,4 @@
-package onlambda_test
+package lambda_test
 
 import (
 	"context"
@@ -17,8 +17,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/localstack/awstest"
-	"github.com/claimonce/claimonce/testkit/alarmtest"
 	"github.com/claimonce/claimonce/testkit/basetest"
+	"github.com/claimonce/claimonce/tests/internal/alarmtest"
 )
 
 // A deployment simulates what the Terraform module deploys: a function, its event source mapping, its schedule and all
@@ -38,12 +38,11 @@ type deployment struct {
 
 func newDeployment(t *testing.T, h *harness) *deployment {
 	t.Helper()
-	h.allowReceives("100")
 	h.change = func(c *consumer.Config) { c.Reconciler.ScanInterval = reconcile.NeverScan }
 	s := &deployment{
 		harness: h, metrics: alarmtest.SamplesByMetric{},
 		alarms:  alarmtest.ReadTerraformAlarms(t, "function_alarms.tf"),
-		queue:   alarmtest.SQSMetricsPublisher{Server: h.server, Name: h.name, DeadLetters: h.dead},
+		queue:   alarmtest.SQSMetricsPublisher{Server: h.server, Name: queueName, DeadLetters: deadLetters},
 		traffic: every(2),
 	}
 	// The excluded alarms open tickets instead of paging.
@@ -84,11 +83,7 @@ func (s *deployment) run(minutes int) (fired []string) {
 		}
 		s.serveUntil(began.Add(time.Duration(minute+1) * time.Minute))
 		s.queue.Publish(s.metrics, s.sent)
-		for _, sample := range s.samples() {
-			if operation := sample.dimensions["Operation"]; operation == "" || operation == "refund" {
-				s.metrics.Add(sample.name, sample.at, sample.value)
-			}
-		}
+		s.log.Publish(s.metrics, "refund")
 		for name, alarm := range s.alarms {
 			if alarm.Fires(s.metrics, time.Now()) && !slices.Contains(fired, name) {
 				fired = append(fired, name)
@@ -101,24 +96,22 @@ func (s *deployment) run(minutes int) (fired []string) {
 func (s *deployment) serveUntil(end time.Time) {
 	visible := func(m awstest.Message) bool { return !m.VisibleAt.After(time.Now()) }
 	for time.Now().Before(end) {
-		if !s.noMapping && slices.ContainsFunc(s.server.Messages(s.name), visible) {
-			s.queue.DeleteAgain(s.deliver(mapping{}, s.f, s.receive(10)))
+		if !s.noMapping && slices.ContainsFunc(s.server.Messages(queueName), visible) {
+			s.queue.DeleteAgain(s.deliver(s.f))
 		}
 		<-time.After(min(15*time.Second, time.Until(end)))
 	}
 }
 
-func failWith(err error) func(context.Context, string) error {
-	return func(context.Context, string) error { return err }
-}
-
 // sendsReceipts configures each refund to send a receipt through the outbox.
 func (s *deployment) sendsReceipts(c *consumer.Config) {
-	receipts, _ := s.makeQueue("receipts", nil)
+	receipts := s.makeQueue("receipts", nil)
 	c.Dedupe.Sender = sqs.NewSender(sqs.SenderConfig{Client: s.client})
 	c.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, in refund) (string, error) {
 		_ = outbox.Send(ctx, op, dedupe.OutboxMessage{To: receipts, Body: []byte(in.ID)})
-		return s.refund(ctx, op, in)
+		return dedupe.Step(ctx, op, "refund", func(ctx context.Context, key string) (string, error) {
+			return s.pay(ctx, key, in)
+		})
 	})
 }
 
@@ -129,7 +122,6 @@ type incident struct {
 }
 
 func functionIncidents() map[string]incident {
-	always := func() bool { return true }
 	return map[string]incident{
 		"the mapping is disabled":  {func(s *deployment) { s.noMapping = true }, "oldest_message"},
 		"the schedule is disabled": {func(s *deployment) { s.noSchedule = true }, "no_reconcile"},
@@ -140,7 +132,7 @@ func functionIncidents() map[string]incident {
 			s.deploy(func(c *consumer.Config) { c.Workers = -1 })
 		}, "no_reconcile no_progress"},
 		"the store is down": {func(s *deployment) {
-			s.breakTable(awstest.FailBefore("", 500, "InternalServerError"), always)
+			s.breakTable(awstest.FailBefore("", 500, "InternalServerError"))
 		}, "operation_fails no_reconcile"},
 		"IAM denies all writes while one refund is pending": {func(s *deployment) {
 			s.traffic = every(1000)
@@ -159,7 +151,7 @@ func operationIncidents() map[string]incident {
 			s.before = failWith(dedupe.Unavailable(errBank))
 		}, "operation_fails"},
 		"the provider is down, and duplicates are deleted": {func(s *deployment) {
-			paid := s.payments()[0]
+			paid := s.bank.PaidReferences()[0]
 			s.traffic = func(minute int) []string { return append(every(10)(minute), paid) }
 			s.before = failWith(dedupe.Unavailable(errBank))
 		}, "operation_fails"},
@@ -199,7 +191,7 @@ func rejectionIncidents() map[string]incident {
 			s.traffic = func(minute int) []string { return append(every(2)(minute), "") }
 		}, "function_rejects"},
 		"most messages match no route": {func(s *deployment) {
-			s.addMailRoute(0, new(mailer).send)
+			s.addMailRoute()
 			s.f = s.process()
 			s.traffic = func(minute int) []string {
 				s.sendOfType("refund", every(1)(minute)...)
@@ -219,7 +211,7 @@ func TestEveryIncidentPagesWithinThirtyMinutes(t *testing.T) {
 	for name, incident := range incidents {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			inBubble(t, "refunds", func(t *testing.T, h *harness) {
+			inBubble(t, func(t *testing.T, h *harness) {
 				s := newDeployment(t, h)
 				if fired := s.run(11); fired != nil {
 					t.Fatalf("got %q before the incident, want no alarm", fired)
@@ -239,12 +231,12 @@ func TestEveryIncidentPagesWithinThirtyMinutes(t *testing.T) {
 func TestALateScanRaisesATicket(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
-	inBubble(t, "refunds", func(t *testing.T, h *harness) {
+	inBubble(t, func(t *testing.T, h *harness) {
 		s := newDeployment(t, h)
 		for batch := range slices.Chunk(numbered(400), 10) {
 			s.send(batch...)
 			s.sent += len(batch)
-			s.deliver(mapping{}, s.f, s.receive(10))
+			s.deliver(s.f)
 		}
 		var observed atomic.Bool
 		s.deploy(func(c *consumer.Config) {
@@ -271,7 +263,7 @@ func TestALateScanRaisesATicket(t *testing.T) {
 
 func TestOrdinaryRetriesDeclinesAndIdlePeriodsDoNotPage(t *testing.T) {
 	t.Parallel()
-	inBubble(t, "refunds", func(t *testing.T, h *harness) {
+	inBubble(t, func(t *testing.T, h *harness) {
 		s := newDeployment(t, h)
 		fired := s.run(5)
 		s.before = failWith(dedupe.Unavailable(errBank))
@@ -288,7 +280,7 @@ func TestOrdinaryRetriesDeclinesAndIdlePeriodsDoNotPage(t *testing.T) {
 
 func TestAFewDeclinesAmongDuplicatesDoNotPage(t *testing.T) {
 	t.Parallel()
-	inBubble(t, "refunds", func(t *testing.T, h *harness) {
+	inBubble(t, func(t *testing.T, h *harness) {
 		s := newDeployment(t, h)
 		s.before = func(_ context.Context, id string) error {
 			if id == "paid" {
