@@ -4,7 +4,8 @@ import pathlib
 import re
 import subprocess
 
-LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
+# Inline code is matched first and ignored, because Go's Do[T](ctx) looks like a link.
+CODE_OR_LINK = re.compile(r"(?P<ticks>`+).+?(?P=ticks)|(?:\]\(|^\[[^\]\n]+\]: +)(?P<target>[^)\s]+)", re.S | re.M)
 
 
 def pages():
@@ -27,17 +28,19 @@ def anchors(page):
     return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
+def resolves(page, target):
+    path, _, anchor = target.partition("#")
+    linked = page.parent / path if path else page
+    if not linked.exists() or not linked.resolve().is_relative_to(pathlib.Path.cwd()):
+        return False
+    return not anchor or linked.suffix != ".md" or anchor in anchors(linked)
+
+
 def main():
     broken = []
-    for page in pages():
-        if not page.exists():
-            continue
-        for target in LINK.findall(text_outside_fences(page)):
-            path, _, anchor = target.partition("#")
-            if "://" in path or path.startswith("mailto:"):
-                continue
-            linked = page.parent / path if path else page
-            if not linked.exists() or (anchor and linked.suffix == ".md" and anchor not in anchors(linked)):
+    for page in filter(pathlib.Path.exists, pages()):
+        for _, target in CODE_OR_LINK.findall(text_outside_fences(page)):
+            if target and not re.match(r"[a-z]+:", target) and not resolves(page, target):
                 broken.append("%s: %s" % (page, target))
     if broken:
         raise SystemExit("\n".join(broken))

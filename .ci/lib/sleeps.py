@@ -1,7 +1,7 @@
 """Reports each Go test that calls time.Sleep but never enters a synctest bubble, either itself or through a helper.
 
-Helpers are matched by name, without type information. The check misses a sleep inside a helper, and a test that sleeps
-before or after its bubble.
+Helpers are matched by name, without type information, so a helper that sleeps is reported only if nothing in its
+directory enters a bubble. The check misses a test that sleeps before or after its bubble.
 """
 
 import collections
@@ -25,6 +25,8 @@ def read_users():
     for path in map(pathlib.Path, listed.splitlines()):
         folder = str(path.parent)
         code = COMMENT_OR_LITERAL.sub("", path.read_text(encoding="utf-8"))
+        if not path.name.endswith("_test.go"):  # Other files may enter a bubble, but forbidigo checks their sleeps.
+            code = code.replace("time.Sleep", "")
         for receiver, name, body in DECLARATION.findall(code) + ALIAS.findall(code):
             user = (folder, "." + name if receiver else name)
             for reference in set(REFERENCE.findall(body)):
@@ -48,11 +50,16 @@ def entering_a_bubble(users):
 def main():
     users = read_users()
     in_bubble = entering_a_bubble(users)
-    tests = {(folder, name) for folder, name in users["time.Sleep"] if name.startswith(("Test", "Fuzz"))}
-    if not tests:
+    if not users["time.Sleep"]:
         raise SystemExit("found no test that sleeps, so this script no longer understands the code")
-    if tests - in_bubble:
-        raise SystemExit("\n".join("sleeps in real time: %s: %s" % test for test in sorted(tests - in_bubble)))
+    folders_with_bubbles = {folder for folder, _ in in_bubble}
+    real = [
+        "sleeps in real time: %s: %s" % (folder, name)
+        for folder, name in sorted(users["time.Sleep"] - in_bubble)
+        if name.startswith(("Test", "Fuzz")) or folder not in folders_with_bubbles
+    ]
+    if real:
+        raise SystemExit("\n".join(real))
 
 
 main()

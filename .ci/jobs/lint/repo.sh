@@ -11,8 +11,7 @@ lint_repo() {
   check 'every go.mod and go.sum is tidy' in_each_module tidy
   check 'downloaded modules match their checksums' go mod verify
   check 'no Go file has over 500 lines, excluding comments' short_files
-  check 'each package whose test files call time.Sleep imports synctest' sleep_in_bubbles
-  check 'each test function that calls time.Sleep enters a synctest bubble' python3 .ci/lib/sleeps.py
+  check 'each test that calls time.Sleep enters a synctest bubble' python3 .ci/lib/sleeps.py
   check 'tests that start processes have a build tag' processes_tagged
   check 'no build constraint hides a test from CI' known_constraints
   check 'no integration test requires the "long" tag' integration_is_not_long
@@ -66,15 +65,6 @@ short_files() {
   local long
   long=$(git grep -c -v '^[[:space:]]*//' -- '*.go' | awk -F : '$2 > 500')
   [ -z "$long" ] || { printf 'split these files by topic:\n%s\n' "$long" && return 1; }
-}
-
-# Tests that sleep must run in a testing/synctest bubble, where sleeping takes no real time.
-sleep_in_bubbles() {
-  local file
-  git grep -l 'time\.Sleep(' -- '*_test.go' | while read -r file; do
-    grep -qlE 'testing/synctest' "$(dirname "$file")"/*_test.go ||
-      { printf 'sleeps in real time: %s\n' "$file"; exit 1; }
-  done
 }
 
 # Benchmarks may start processes, since a plain go test does not run them.

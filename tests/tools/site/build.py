@@ -1,7 +1,7 @@
 """Builds or serves the documentation site. Run it through .ci/site.sh, which installs the tools.
 
 The pages are written for GitHub, where they can link to any file of the repository. Zensical sees only one folder, so
-it gets a temporary copy, in which links to unpublished files lead to GitHub.
+it gets a temporary copy, in which links to unpublished files lead to GitHub. .ci/lib/links.py checks those.
 """
 
 import argparse
@@ -37,11 +37,6 @@ def nav_pages(entry):
         return {entry}
     children = entry.values() if isinstance(entry, dict) else entry
     return {page for child in children for page in nav_pages(child)}
-
-
-def github_anchors(page):
-    prose = re.sub(r"(?s)```.*?```", "", page.read_text(encoding="utf-8"))
-    return {re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-") for title in re.findall(r"(?m)^#+ (.+)$", prose)}
 
 
 class Site:
@@ -87,13 +82,7 @@ class Site:
         if path in self.published:  # Zensical checks the anchor.
             folder = posixpath.dirname(self.published[source]) or "."
             return posixpath.relpath(self.published[path], folder) + separator + anchor
-
-        file = Path(path)
-        if path.startswith(("../", "/")) or not file.exists():
-            self.errors.append(f"{source}: {target}: no such file in the repository")
-        elif anchor and file.suffix == ".md" and anchor not in github_anchors(file):
-            self.errors.append(f"{source}: {target}: no such heading")
-        view = "tree" if file.is_dir() else "blob"
+        view = "tree" if Path(path).is_dir() else "blob"
         return f"{self.repo_url}/{view}/main/{path}{separator}{anchor}"
 
     def write(self, project):
@@ -123,7 +112,7 @@ def build(project, repo_url, output):
 
 
 def serve(project, repo_url, port):
-    """Serves the site with live reload. Broken links are reported but not fatal, since a page may be half written."""
+    """Serves the site with live reload. Errors are reported but not fatal, since a page may be half written."""
     Site(repo_url).write(project)
     server = subprocess.Popen([*ZENSICAL, "serve", "--dev-addr", f"127.0.0.1:{port}"], cwd=project)
     reported = []

@@ -54,11 +54,8 @@ class BuildTest(unittest.TestCase):
 
     def test_mistakes_fail_the_build(self):
         for changes, want in [
-            ({"docs/keys.md": "[a](gone.md)"}, "no such file"),
-            ({"docs/keys.md": "[a]\n\n[a]: ../store/gone.go"}, "no such file"),
             ({"docs/keys.md": "[a](#gone)"}, "anchor does not exist"),
             ({"docs/keys.md": "[a](jobs.md#gone)"}, "anchor does not exist"),
-            ({"docs/keys.md": "[a](design.md#gone)"}, "no such heading"),
             ({"docs/new.md": "# New"}, "add new.md to nav"),
             ({"docs/jobs.md": None, "README.md": "# Front"}, "nav lists jobs.md"),
         ]:
