@@ -6,7 +6,6 @@ import (
 	"os"
 	"runtime"
 	"strings"
-	"time"
 
 	"github.com/claimonce/claimonce/testkit/fakebank"
 )
@@ -42,23 +41,4 @@ func (bed *testbed) describeSetup() string {
 	add("Machine", fmt.Sprintf("%s/%s, %d cores, %s",
 		runtime.GOOS, runtime.GOARCH, runtime.NumCPU(), runtime.Version()))
 	return b.String()
-}
-
-// writeRecord saves the result as a Markdown page, if -record is set. args are the program's arguments.
-func (o options) writeRecord(r runResult, args []string) error {
-	if o.record == "" {
-		return nil
-	}
-	result := "passed"
-	if r.checkGuarantees() != nil {
-		result = "**failed**"
-	}
-	var b strings.Builder
-	fmt.Fprintf(&b, "# Chaos test of %s\n\n", r.Began.UTC().Format("2 January 2006"))
-	fmt.Fprintf(&b, "This run of [the chaos test](../chaos/doc.go) %s. It sent %d of %d operations and took %v.\n\n",
-		result, r.Operations, o.operations, time.Since(r.Began).Round(time.Second))
-	fmt.Fprintf(&b, "%s\n```text\n%s```\n\n", r.Setup, formatTable(r))
-	b.WriteString("To repeat the run, use this command. The seed determines the random choices, but not the timing.\n")
-	fmt.Fprintf(&b, "\n```sh\nmake chaos ARGS='%s -seed %d'\n```\n", strings.Join(args, " "), r.Seed)
-	return os.WriteFile(o.record, []byte(b.String()), 0o600)
 }
