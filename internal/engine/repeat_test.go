@@ -9,29 +9,15 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/testkit/fakebank"
 )
 
 const day = 24 * time.Hour
 
-// A forgetfulBank remembers a key for exactly keyTTL after it pays.
-type forgetfulBank struct {
-	keyTTL   time.Duration
-	paidAt   map[string]time.Time
-	payments int
-}
-
-func (b *forgetfulBank) pay(key string) string {
-	if at, seen := b.paidAt[key]; !seen || time.Since(at) >= b.keyTTL {
-		b.payments++
-		b.paidAt[key] = time.Now()
-	}
-	return "re_1"
-}
-
 // A repeatFixture holds an operation whose step "pay" has just paid and lost its response.
 type repeatFixture struct {
 	t        *testing.T
-	bank     *forgetfulBank
+	bank     *fakebank.Provider
 	store    *faultyStore
 	client   *dedupe.Client
 	recovery dedupe.Recovery
@@ -48,15 +34,15 @@ func afterLostResponse(t *testing.T, keyTTL time.Duration, f func(t *testing.T, 
 		t.Run(name+"/"+keyTTL.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				x := repeatFixture{t: t, store: &faultyStore{MapStore: newMapStore()}, recovery: recovery}
-				x.bank = &forgetfulBank{keyTTL: keyTTL, paidAt: map[string]time.Time{}}
+				x.bank, _ = fakebank.Open(fakebank.Config{KeyBehavior: fakebank.ForgetsKeys, KeyTTL: keyTTL})
 				x.client = newClient(t, x.store, recovery, dedupe.Config{})
 				_ = x.attempt(func(_ context.Context, key string) (string, error) {
-					x.bank.pay(key)
+					_, _ = x.bank.Pay(key, "refund")
 					return "", errors.New("bad gateway")
 				})
 				f(t, x)
-				if x.bank.payments != 1 {
-					t.Errorf("got %d payments, want 1", x.bank.payments)
+				if got := x.bank.PaymentCount("refund"); got != 1 {
+					t.Errorf("got %d payments, want 1", got)
 				}
 			})
 		})
@@ -98,7 +84,7 @@ func TestRepeatDoesNotStartWithinTheMargin(t *testing.T) {
 			time.Sleep(keyTTL - margin + time.Millisecond)
 			err := x.attempt(func(_ context.Context, key string) (string, error) {
 				time.Sleep(margin) // A request that is on its way cannot be canceled.
-				return x.bank.pay(key), nil
+				return x.bank.Pay(key, "refund")
 			})
 			if !errors.Is(err, dedupe.ErrOutcomeUnknown) {
 				t.Errorf("got %v, want ErrOutcomeUnknown", err)
@@ -115,7 +101,7 @@ func TestHandlerContinuesAfterRepeatSucceedsLate(t *testing.T) {
 			time.Sleep(keyTTL - margin - time.Millisecond)
 			err := x.attempt(func(_ context.Context, key string) (string, error) {
 				time.Sleep(margin)
-				return x.bank.pay(key), nil
+				return x.bank.Pay(key, "refund")
 			})
 			if err != nil {
 				t.Errorf("got %v, want both steps to complete", err)
@@ -132,7 +118,7 @@ func TestRepeatIsCanceledWhileItWaitsForARateLimiter(t *testing.T) {
 			if err := waitFor(ctx, 21*time.Minute); err != nil {
 				return "", dedupe.NotCommitted(err)
 			}
-			return x.bank.pay(key), nil
+			return x.bank.Pay(key, "refund")
 		})
 	})
 }
