@@ -25,8 +25,9 @@ type compareCommand struct {
 }
 
 // runCompareCommand benchmarks the contenders, which are consumers written with claimonce, by hand, or with other
-// libraries. It measures four things in sequence: payments duplicated or lost in crashes, the same with a slow
-// provider, CPU and calls per message, and load on PostgreSQL. Each part updates only its own section of benchmarks.md.
+// libraries. It measures five things in sequence: payments duplicated or lost in crashes, the same with a slow
+// provider and in an outage, CPU and calls per message, and load on PostgreSQL. Each part updates only its own section
+// of benchmarks.md.
 func runCompareCommand(ctx context.Context, args []string) error {
 	var c compareCommand
 	if err := c.parseFlags(args); err != nil {
@@ -34,8 +35,8 @@ func runCompareCommand(ctx context.Context, args []string) error {
 	}
 	contenders := c.contenders()
 	withCrashes, withPostgres := c.isPartSelected("crashes"), c.isPartSelected("PostgreSQL")
-	withSlow := c.isPartSelected("slow")
-	if len(contenders) == 0 && !withCrashes && !withSlow && !withPostgres {
+	withSlow, withOutage := c.isPartSelected("slow"), c.isPartSelected("outage")
+	if len(contenders) == 0 && !withCrashes && !withSlow && !withOutage && !withPostgres {
 		return fmt.Errorf("no contender or part matches %q", c.only)
 	}
 	var errs []error
@@ -44,6 +45,9 @@ func runCompareCommand(ctx context.Context, args []string) error {
 	}
 	if withSlow {
 		errs = append(errs, runComparisonProgram(ctx, "./peers/crashes", "-slow", "-out", c.out))
+	}
+	if withOutage {
+		errs = append(errs, runComparisonProgram(ctx, "./peers/crashes", "-outage", "-out", c.out))
 	}
 	if len(contenders) > 0 {
 		errs = append(errs, c.measureCosts(ctx, contenders))
@@ -63,8 +67,8 @@ func (c *compareCommand) parseFlags(args []string) error {
 	flags.IntVar(&c.workers, "workers", 64, "number of concurrent handlers")
 	flags.DurationVar(&c.latency, "latency", 0, "delay added to each DynamoDB and SQS call")
 	flags.DurationVar(&c.receives, "receives", 0, "delay added to each ReceiveMessage; default: the same as -latency")
-	flags.StringVar(&c.only, "only", "",
-		`comma-separated parts (crashes, slow, sqs, kafka, dynamodb, postgres) or contenders ("sqs claimonce") to run`)
+	flags.StringVar(&c.only, "only", "", "comma-separated parts (crashes, slow, outage, sqs, kafka, dynamodb, "+
+		`postgres) or contenders ("sqs claimonce") to run`)
 	flags.StringVar(&c.brokers, "brokers", os.Getenv("CLAIMONCE_KAFKA_BROKERS"),
 		"comma-separated Apache Kafka brokers (host:port); default: a fake broker in the server process")
 	flags.StringVar(&c.out, "out", "", "update benchmarks.md in this directory; default: only print the tables")

@@ -4,7 +4,8 @@
 // A [Trial] sends a scripted sequence of refunds to one contender and kills its worker with SIGKILL at predefined
 // points. The provider and the queue run outside the worker, so the counts don't depend on the worker's own reports.
 //
-// A [SlowTrial] adds concurrent handlers, late payments, search results that lag and idempotency keys that expire.
+// A [SlowTrial] adds concurrent handlers, late payments, search results that lag, idempotency keys that expire, and
+// outages.
 package crash
 
 import "fmt"

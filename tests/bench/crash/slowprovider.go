@@ -61,7 +61,7 @@ func (p SlowProvider) Scenarios() []Scenario {
 }
 
 // A slowBank is the fake payment provider for one slow trial. It injects the failure that each charge's scenario calls
-// for.
+// for, and the outage if one is scheduled.
 //
 // Invariants:
 //   - It does not know which contender is calling.
@@ -70,6 +70,7 @@ type slowBank struct {
 	kind     SlowProvider
 	payments *fakebank.Provider
 	held     chan struct{} // receives a value when a handler is ready to be killed; buffered for all such handlers
+	outage   providerOutage
 
 	// These are sets of charge IDs.
 	started   sync.Map // a handler has been about to call the provider
@@ -126,7 +127,8 @@ func (b *slowBank) servePayment(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	if b.isDownFor(p.Key) {
+	pays, fails := b.outage.admit()
+	if !pays || b.isDownFor(p.Key) {
 		w.WriteHeader(http.StatusBadGateway)
 		return
 	}
@@ -142,7 +144,7 @@ func (b *slowBank) servePayment(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 	case !repeated && belongsTo(p.Reference, KilledPaid):
 		b.holdUntilKilled(r.Context())
-	case !repeated && belongsTo(p.Reference, BadGateway, Outage, SearchOverLimit):
+	case fails, !repeated && belongsTo(p.Reference, BadGateway, Outage, SearchOverLimit):
 		w.WriteHeader(http.StatusBadGateway)
 	default:
 		_ = json.NewEncoder(w).Encode(fakebank.Receipt{ID: id, Payment: p}) // This fails only if the client is gone.
@@ -154,15 +156,18 @@ func (b *slowBank) serveSearch(w http.ResponseWriter, key string) {
 		w.WriteHeader(http.StatusBadGateway)
 		return
 	}
-	found := slices.DeleteFunc(b.payments.Payments(), func(r fakebank.Receipt) bool {
-		tooRecent := b.kind == LaggingSearch && time.Since(r.PaidAt) < searchLag
-		return r.Key != key || tooRecent || belongsTo(r.Reference, SearchOverLimit)
+	found := slices.DeleteFunc(b.payments.Payments(), func(r fakebank.Receipt) bool { return r.Key != key })
+	if len(found) > 0 && belongsTo(found[0].Reference, SearchOverLimit) {
+		found = found[1:] // The payment that got the 502 stays hidden, but a retry's payment appears as usual.
+	}
+	found = slices.DeleteFunc(found, func(r fakebank.Receipt) bool {
+		return b.kind == LaggingSearch && time.Since(r.PaidAt) < searchLag || b.outage.hides(r.PaidAt)
 	})
 	_ = json.NewEncoder(w).Encode(found) // This fails only if the client is gone.
 }
 
-// isDownFor reports whether requests with key fail. An outage affects only its own refund, so that all scenarios can
-// run at the same time.
+// isDownFor reports whether requests with key fail. The scenario Outage affects only its own refund, so that all
+// scenarios can run at the same time.
 func (b *slowBank) isDownFor(key string) bool {
 	for _, r := range b.payments.Payments() {
 		if r.Key == key {

@@ -26,7 +26,7 @@ const (
 
 // A SlowTrial runs one contender against a provider whose payments take time, and puts several refunds through each
 // [Scenario]. Unlike a [Trial], it runs many handlers concurrently, and its outcomes depend on the contender's timeouts
-// and retry delays.
+// and retry delays. [SlowTrial.RunOutage] plays an outage instead of the scenarios.
 type SlowTrial struct {
 	Program     string // path to the contender's executable
 	Variant     string
@@ -52,40 +52,23 @@ type SlowTrialResult struct {
 
 // Run plays all scenarios, waits until the contender has nothing left to do, and counts the outcomes.
 func (t SlowTrial) Run(ctx context.Context) (map[Scenario]ScenarioResult, error) {
-	b, err := newSlowBank(t.Provider)
+	r, err := t.newRun()
 	if err != nil {
 		return nil, err
 	}
-	listener := httptest.NewServer(b)
-	defer listener.Close()
-	ctx, cancel := context.WithTimeout(ctx, slowTrialTimeout)
-	defer cancel() // Kill any worker left running after an error, or listener.Close would wait for its requests.
-
-	r := &slowTrialRun{SlowTrial: t, bank: b, task: t.Queue.Task(), refunds: map[string]*sentRefund{}}
-	r.task.Variant = t.Variant
-	r.task.Provider = listener.URL
-	r.task.SearchFirst = t.SearchFirst
-	r.task.Limits = t.Limits
-	r.task.Workers = handlersPerWorker
-	r.task.Shared = true
-	if err := r.playKills(ctx); err != nil {
-		return nil, err
-	}
-	if err := r.startWorkers(ctx); err != nil {
-		return nil, err
-	}
-	if err := r.playOtherScenarios(ctx); err != nil {
-		return nil, err
-	}
-	if err := r.drainAndStopWorkers(ctx); err != nil {
-		return nil, err
-	}
-	listener.Close() // Wait for any payment that is still in progress.
-	end, err := readQueue(ctx, t.Queue)
+	end, err := r.run(ctx, r.playKills, r.startWorkers, r.playOtherScenarios)
 	if err != nil {
 		return nil, err
 	}
 	return r.results(end)
+}
+
+func (t SlowTrial) newRun() (*slowTrialRun, error) {
+	b, err := newSlowBank(t.Provider)
+	if err != nil {
+		return nil, err
+	}
+	return &slowTrialRun{SlowTrial: t, bank: b, refunds: map[string]*sentRefund{}}, nil
 }
 
 // A slowTrialRun is the state of a running slow trial.
@@ -102,6 +85,30 @@ type sentRefund struct {
 	message task.Refund
 	sentAt  time.Time     // when the message was last sent
 	queued  time.Duration // how long after sentAt it was last seen in the queue
+}
+
+// run serves the provider, plays the phases in order, and returns the state of the queue after the workers have
+// drained it and stopped.
+func (r *slowTrialRun) run(ctx context.Context, phases ...func(context.Context) error) (TrialEndState, error) {
+	listener := httptest.NewServer(r.bank)
+	defer listener.Close()
+	ctx, cancel := context.WithTimeout(ctx, slowTrialTimeout)
+	defer cancel() // Kill any worker left running after an error, or listener.Close would wait for its requests.
+
+	r.task = r.Queue.Task()
+	r.task.Variant = r.Variant
+	r.task.Provider = listener.URL
+	r.task.SearchFirst = r.SearchFirst
+	r.task.Limits = r.Limits
+	r.task.Workers = handlersPerWorker
+	r.task.Shared = true
+	for _, play := range append(phases, r.drainAndStopWorkers) {
+		if err := play(ctx); err != nil {
+			return TrialEndState{}, err
+		}
+	}
+	listener.Close() // Wait for any payment that is still in progress.
+	return readQueue(ctx, r.Queue)
 }
 
 // playKills plays the scenarios that kill a worker. They get a worker of their own, so that the kill doesn't interrupt
@@ -164,23 +171,28 @@ func (r *slowTrialRun) drainAndStopWorkers(ctx context.Context) error {
 	return nil
 }
 
-// send enqueues the refunds of the given scenarios. Every copy of a message has the same body.
+// send enqueues the refunds of the given scenarios.
 func (r *slowTrialRun) send(ctx context.Context, scenarios ...Scenario) error {
 	for _, charge := range chargesOf(scenarios...) {
-		message := task.Refund{Charge: charge, Amount: 4200, RequestedAt: time.Now().Unix()}
-		if earlier, ok := r.refunds[charge]; ok {
-			message = earlier.message
-		}
-		r.refunds[charge] = &sentRefund{message: message, sentAt: time.Now()}
-		err := r.Queue.Send(ctx, message)
+		err := r.sendRefund(ctx, charge)
 		if err == nil && belongsTo(charge, TwoCopies, LateWithCopy) {
-			err = r.Queue.Send(ctx, message)
+			err = r.sendRefund(ctx, charge)
 		}
 		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// sendRefund enqueues one message. Every copy of a message has the same body.
+func (r *slowTrialRun) sendRefund(ctx context.Context, charge string) error {
+	message := task.Refund{Charge: charge, Amount: 4200, RequestedAt: time.Now().Unix()}
+	if earlier, ok := r.refunds[charge]; ok {
+		message = earlier.message
+	}
+	r.refunds[charge] = &sentRefund{message: message, sentAt: time.Now()}
+	return r.Queue.Send(ctx, message)
 }
 
 func (r *slowTrialRun) watchFor(ctx context.Context, d time.Duration) error {

@@ -48,8 +48,7 @@ func (c CrashComparison) contenders() []string {
 	return names
 }
 
-// summaryCell formats the count of every outcome except "paid once". Duplicate and lost payments are shown in bold
-// because they happen silently.
+// summaryCell formats the count of every outcome except "paid once".
 func (c CrashComparison) summaryCell(contender string, p crash.ProviderKind) string {
 	i := slices.IndexFunc(c, func(r crash.TrialResult) bool { return r.Contender == contender && r.Provider == p })
 	if i < 0 {
@@ -60,7 +59,7 @@ func (c CrashComparison) summaryCell(contender string, p crash.ProviderKind) str
 		n := c[i].Counts.Total(o)
 		switch {
 		case n == 0 || o == crash.PaidOnce:
-		case o == crash.PaidTwice || o == crash.Lost:
+		case isSilentHarm(o):
 			parts = append(parts, fmt.Sprintf("**%d %v**", n, o))
 		default:
 			parts = append(parts, fmt.Sprintf("%d %v", n, o))
@@ -71,6 +70,9 @@ func (c CrashComparison) summaryCell(contender string, p crash.ProviderKind) str
 	}
 	return strings.Join(parts, ", ")
 }
+
+// isSilentHarm reports whether o does harm that nobody is told about. Such counts are shown in bold.
+func isSilentHarm(o crash.RefundOutcome) bool { return o == crash.PaidTwice || o == crash.Lost }
 
 // outcomeCountTables renders one table per provider, with a column for each outcome.
 func (c CrashComparison) outcomeCountTables() string {

@@ -2,17 +2,13 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/riverqueue/river"
 
-	"github.com/claimonce/claimonce/internal/backoff"
 	"github.com/claimonce/claimonce/tests/bench/crash"
 	"github.com/claimonce/claimonce/tests/bench/report"
 	"github.com/claimonce/claimonce/tests/bench/task"
@@ -51,12 +47,16 @@ type slowTrialPlan struct {
 
 // compareWithSlowProviders runs the contenders whose names contain only against each slow provider, tuned and untuned.
 func (c crashComparison) compareWithSlowProviders(ctx context.Context, only string) (resultTables, error) {
-	var plans []slowTrialPlan
+	var trials []namedTrial[crash.SlowTrialResult]
 	var chosen []contender
 	for _, p := range crash.SlowProviders() {
 		for _, limits := range []task.Limits{p.Limits(), {}} {
 			for _, one := range filterByName(slowContenders(p, limits), only) {
-				plans = append(plans, slowTrialPlan{one, p, limits})
+				plan := slowTrialPlan{one, p, limits}
+				trials = append(trials, namedTrial[crash.SlowTrialResult]{
+					name: fmt.Sprintf("%s (tuned: %t), with a provider that %v", one.name, limits.Known(), p),
+					run:  func() (crash.SlowTrialResult, error) { return c.runSlowTrial(ctx, plan) },
+				})
 				chosen = append(chosen, one)
 			}
 		}
@@ -68,47 +68,28 @@ func (c crashComparison) compareWithSlowProviders(ctx context.Context, only stri
 	if err != nil {
 		return nil, err
 	}
-	results, err := c.runAllSlowTrials(ctx, plans)
+	results, err := runConcurrently(ctx, trials, startInterval)
 	return report.SlowComparison{Environment: environment, Results: results}, err
 }
 
-func (c crashComparison) runAllSlowTrials(ctx context.Context, plans []slowTrialPlan) ([]crash.SlowTrialResult, error) {
-	began := time.Now()
-	results := make([]crash.SlowTrialResult, len(plans))
-	errs := make([]error, len(plans))
-	var trials sync.WaitGroup
-	for i, p := range plans {
-		trials.Go(func() {
-			name := fmt.Sprintf("%s (tuned: %t), with a provider that %v", p.name, p.limits.Known(), p.provider)
-			scenarios, err := c.runSlowTrial(ctx, p)
-			if err != nil {
-				errs[i] = fmt.Errorf("%s: %w", name, err)
-				fmt.Fprintf(os.Stderr, "failed: %s\n", name)
-				return
-			}
-			results[i] = crash.SlowTrialResult{
-				Contender: p.name, Provider: p.provider, Tuned: p.limits.Known(), Scenarios: scenarios,
-			}
-			fmt.Fprintf(os.Stderr, "done after %v: %s\n", time.Since(began).Round(time.Second), name)
-		})
-		backoff.Sleep(ctx, startInterval)
+func (c crashComparison) runSlowTrial(ctx context.Context, p slowTrialPlan) (crash.SlowTrialResult, error) {
+	result := crash.SlowTrialResult{Contender: p.name, Provider: p.provider, Tuned: p.limits.Known()}
+	trial, err := c.openSlowTrial(ctx, p)
+	if err != nil {
+		return result, err
 	}
-	trials.Wait()
-	return results, errors.Join(errs...)
+	defer trial.Queue.Close()
+	result.Scenarios, err = trial.Run(ctx)
+	return result, err
 }
 
-func (c crashComparison) runSlowTrial(
-	ctx context.Context, p slowTrialPlan,
-) (map[crash.Scenario]crash.ScenarioResult, error) {
+// openSlowTrial returns a trial with a new queue, which the caller must close.
+func (c crashComparison) openSlowTrial(ctx context.Context, p slowTrialPlan) (crash.SlowTrial, error) {
 	queue, err := p.open(ctx, c.postgres)
-	if err != nil {
-		return nil, err
-	}
-	defer queue.Close()
 	return crash.SlowTrial{
 		Program: c.programPath(p.contender), Variant: p.variant, Provider: p.provider, Limits: p.limits, Queue: queue,
 		SearchFirst: p.provider.Searchable() && p.program != claimonce,
-	}.Run(ctx)
+	}, err
 }
 
 // describeEnvironment returns the caption that says what the trials ran on.

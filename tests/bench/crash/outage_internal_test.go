@@ -1,0 +1,106 @@
+package crash
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/testkit/fakebank"
+	"github.com/claimonce/claimonce/tests/bench/task"
+)
+
+// A retryingQueue is both the queue and the contender. It searches before it pays, and retries a failure once.
+type retryingQueue struct {
+	Queue
+
+	bank       *fakebank.Client
+	retryAfter time.Duration // 0 drops a refund that fails
+
+	mu     sync.Mutex
+	queued map[string]bool
+}
+
+func (q *retryingQueue) Send(ctx context.Context, r task.Refund) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.queued[r.Charge] = true
+	go func() {
+		if q.pay(ctx, r.Charge) != nil && q.retryAfter > 0 {
+			time.Sleep(q.retryAfter)
+			_ = q.pay(ctx, r.Charge) // Only the provider's statement matters.
+		}
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		delete(q.queued, r.Charge)
+	}()
+	return nil
+}
+
+func (q *retryingQueue) pay(ctx context.Context, charge string) error {
+	found, err := q.bank.Find(ctx, charge)
+	if err == nil && len(found) == 0 {
+		_, err = q.bank.Pay(ctx, fakebank.Payment{Key: charge, Reference: charge})
+	}
+	return err
+}
+
+func (q *retryingQueue) Backlog(context.Context) (queued, deadLetters []string, err error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return slices.Collect(maps.Keys(q.queued)), nil, nil
+}
+
+func (*retryingQueue) NeedsAttention(context.Context, string) (bool, error) { return false, nil }
+
+func playOutageInMemory(t *testing.T, search SearchHealth, retryAfter time.Duration) OutageResult {
+	t.Helper()
+	q := &retryingQueue{retryAfter: retryAfter, queued: map[string]bool{}}
+	r, err := SlowTrial{Provider: LaggingSearch, Queue: q}.newOutageRun(search)
+	if err != nil {
+		t.Fatal(err)
+	}
+	q.bank = fakebank.NewClient("http://bank", task.CallTimeout, handlerTransport{r.bank})
+	if err := r.sendSteadyTraffic(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if err := r.drainAndStopWorkers(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	result, err := r.outageResult(TrialEndState{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return result
+}
+
+func TestOutageTrialCountsPaymentsAndTimeToSettle(t *testing.T) {
+	t.Parallel()
+	const refunds, failures = 760, 120
+	for _, c := range []struct {
+		search      SearchHealth
+		retryAfter  time.Duration
+		twice, lost int
+	}{
+		{SearchFreezes, maxLatency, failures / 2, 0},
+		{SearchFreezes, freezeTime, 0, 0},
+		{SearchStaysHealthy, maxLatency, 0, 0},
+		{SearchStaysHealthy, 0, 0, failures / 2},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			got := playOutageInMemory(t, c.search, c.retryAfter)
+			total := got.Counts.Total
+			counts := [...]int{got.Failed, total(PaidOnce), total(PaidTwice), total(Lost)}
+			if want := [...]int{failures, refunds - c.twice - c.lost, c.twice, c.lost}; counts != want {
+				t.Errorf("search %v, retry after %v: got %v failed, paid once, paid twice and lost, want %v",
+					c.search, c.retryAfter, counts, want)
+			}
+			if (got.Settled - c.retryAfter).Abs() > 2*paymentTime {
+				t.Errorf("search %v: settled after %v, want about %v", c.search, got.Settled, c.retryAfter)
+			}
+		})
+	}
+}

@@ -1,0 +1,52 @@
+package report
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/claimonce/claimonce/tests/bench/crash"
+)
+
+// OutageComparison holds the results of the trials in which the provider has an outage.
+type OutageComparison struct {
+	Environment string                    // describes the machine and the servers
+	Results     []crash.OutageTrialResult // in row order
+}
+
+// UpdatePage updates the outage results in folder/benchmarks.md.
+func (c OutageComparison) UpdatePage(folder string) error {
+	return replaceMarkdownBlocks(folder, map[string]string{"outage": c.String()})
+}
+
+// String renders one Markdown table for each state of the search.
+func (c OutageComparison) String() string {
+	var b strings.Builder
+	b.WriteString(c.Environment + "\n")
+	for _, search := range crash.SearchHealths() {
+		fmt.Fprintf(&b, "\n**The search %v.**\n\n| | calls that failed |", search)
+		for _, o := range crash.Outcomes() {
+			fmt.Fprintf(&b, " %v |", o)
+		}
+		b.WriteString(" seconds to settle |\n|---|--:|" + strings.Repeat("--:|", len(crash.Outcomes())) + "--:|\n")
+		for _, r := range c.Results {
+			if r.Search == search {
+				b.WriteString(outageRow(r))
+			}
+		}
+	}
+	return b.String()
+}
+
+func outageRow(r crash.OutageTrialResult) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "| %s | %d |", r.Contender, r.Failed)
+	for _, o := range crash.Outcomes() {
+		if n := r.Counts.Total(o); n > 0 && isSilentHarm(o) {
+			fmt.Fprintf(&b, " **%d** |", n)
+		} else {
+			fmt.Fprintf(&b, " %d |", n)
+		}
+	}
+	fmt.Fprintf(&b, " %.0f |\n", r.Settled.Seconds())
+	return b.String()
+}
