@@ -1,4 +1,4 @@
-// Command quickstart sends welcome emails. It is the worker used in the README's quick start.
+// Command quickstart sends welcome emails. README.md shows how to run it, and how to crash it.
 package main
 
 import (

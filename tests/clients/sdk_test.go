@@ -84,7 +84,7 @@ func TestStripeRedirectToStatusPageLeavesOutcomeUnknown(t *testing.T) {
 	})
 }
 
-// docs/providers.md recommends a CheckRedirect that returns a custom error. If it returned http.ErrUseLastResponse,
+// provider.NewHTTPClient has a CheckRedirect that returns a custom error. If it returned http.ErrUseLastResponse,
 // stripe-go would report the redirect as a success.
 func TestRejectedStripeRedirectLeavesOutcomeUnknown(t *testing.T) {
 	t.Parallel()

@@ -17,16 +17,19 @@ import (
 func classifyLowBalance(r provider.Response) provider.Classification {
 	var body struct{ Code string }
 	_ = json.Unmarshal(r.Body, &body)
-	if body.Code != "BALANCE_TOO_LOW" {
-		return classifyBank(r)
+	switch {
+	case body.Code == "charge_disputed" && r.Status == http.StatusPaymentRequired:
+		return dedupe.Permanent
+	case body.Code == "balance_too_low":
+		return func(err error) error { return dedupe.RetryAfter(dedupe.RetryWithNewKey(err), 90*time.Minute) }
 	}
-	return func(err error) error { return dedupe.RetryAfter(dedupe.RetryWithNewKey(err), 90*time.Minute) }
+	return nil
 }
 
 func TestLowBalanceDeclineIsRetriedWithNewKeysUntilTopUp(t *testing.T) {
 	basetest.SkipIfShort(t)
 	t.Parallel()
-	decline := provider.Response{Status: http.StatusPaymentRequired, Body: []byte(`{"code":"BALANCE_TOO_LOW"}`)}
+	decline := provider.Response{Status: http.StatusPaymentRequired, Body: []byte(`{"code":"balance_too_low"}`)}
 	for _, recovery := range []dedupe.Recovery{dedupe.AtMostOnce(), dedupe.SameKey(24 * time.Hour)} {
 		var topUp time.Time
 		payments, declined := 0, map[string]bool{}

@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-// This file tests variants of a refund worker. The worker shown in docs/refunds.md is in package firstrefund.
+// This file tests variants of a refund worker. The worker shown in docs/refunds.md is in examples/refund.
 
 func refundWorker(bank Bank) consumer.Config {
 	return consumer.Config{

@@ -7,8 +7,7 @@ docs_readme() {
     printf 'docs/readme tested the last commit, without your uncommitted changes\n' >>"$RUN_DIR/notices"
   fi
   check 'everything compiles' go build work # Warm the build cache, so that the page's commands do not time out.
-  # All three pages share one shell, because the second needs the worker that the README starts. This also lets the
-  # tests run while the pages wait for output.
+  # All three pages share one shell, so that the README's tests run while the pages wait for output.
   run_page 'README.md examples/quickstart/README.md docs/console.md'
   check 'examples/worker: every operation took effect once' worker_pays_once
   check 'examples/oncall: the statement reveals the duplicate payment' statement_shows_second_payment

@@ -1,7 +1,8 @@
-package firstrefund //nolint:testpackage // The test needs access to the unexported worker.
+package doctest_test
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"testing"
 
@@ -30,20 +31,18 @@ func statusText(ctx context.Context, client *dedupe.Client, key string) (string,
 
 func TestStatusSuggestsNewRequestOnlyAfterDefiniteDecline(t *testing.T) {
 	t.Parallel()
-	for want, bank := range map[string]Bank{
-		"We have sent your refund.":                           &fakeBank{},
-		"Your refund was not paid. You can request it again.": &failingBank{},
-		"Your refund is on its way.":                          &failingBank{timeouts: 1},
+	for want, bankErr := range map[string]error{
+		"We have sent your refund.":                           nil,
+		"Your refund was not paid. You can request it again.": dedupe.Permanent(errors.New("the charge is disputed")),
+		"Your refund is on its way.":                          errors.New("timeout"),
 	} {
 		client, err := dedupe.NewClient(memstore.New(), dedupe.Config{Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
-		pay := func(ctx context.Context, downstreamKey string) (string, error) {
-			return refunder{bank}.refund(ctx, downstreamKey, Refund{Charge: "ch_1", Cents: 4200})
-		}
+		pay := func(context.Context, string) (string, error) { return "re_1", bankErr }
 		key := dedupe.Key{Operation: "refund", ID: "refund-17"}
-		_, _ = dedupe.Do(t.Context(), client, key, []byte(`{}`), config(bank).Recovery,
+		_, _ = dedupe.Do(t.Context(), client, key, []byte(`{}`), dedupe.AtMostOnce(),
 			func(ctx context.Context, op *dedupe.Operation) (string, error) {
 				return dedupe.Step(ctx, op, "refund", pay)
 			})

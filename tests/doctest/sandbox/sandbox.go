@@ -1,20 +1,40 @@
-package firstrefund
+// Package sandbox holds the sandbox test from docs/testing.md. That test is not in a test file, because CI rejects
+// skipped tests. sandbox_internal_test.go runs it against a fake bank.
+package sandbox
 
 import (
+	"context"
 	"crypto/rand"
 	"flag"
 	"os"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/consumertest"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/queue"
 )
 
-// This is the sandbox test from docs/testing.md. It is not in a test file, because CI rejects skipped tests.
-// sandbox_internal_test.go runs it against a fake bank.
+// Refund stands in for the reader's type, as do bank, newBank and config. See examples/refund.
+type Refund struct {
+	Charge string
+	Cents  int
+}
 
-var newBank func(url, secret string) Bank // The reader's program supplies this.
+type bank interface {
+	refund(ctx context.Context, downstreamKey string, r Refund) (string, error)
+	find(ctx context.Context, q reconcile.Query) (id string, found bool, err error)
+}
+
+var newBank func(url, secret string) bank
+
+func config(b bank) consumer.Config {
+	return consumer.Config{
+		Operation: "refund", Handler: consumer.Call(b.refund), Recovery: reconcile.Lookup(2*time.Minute, b.find),
+	}
+}
 
 var sandboxCharge = flag.String("sandbox", "", "the id of a sandbox charge to refund")
 
