@@ -3,7 +3,7 @@ package doctest_test
 import (
 	"context"
 	"errors"
-	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,15 +12,22 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/store/memstore"
+	"github.com/claimonce/claimonce/testkit/fakebank"
 )
 
 func TestLookupPaysOnceWhenProviderNeverResponds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		provider := &silentProvider{paid: map[string]string{}}
-		find := func(ctx context.Context, q reconcile.Query) (id string, found bool, err error) {
-			id, err = provider.FindRefund(ctx, q.DownstreamKey) // returns "" if there is no such refund
-			return id, id != "", err
+		var bank fakebank.Provider
+		var requests atomic.Int32
+		refund := func(_ context.Context, key string, _ int) (string, error) {
+			if requests.Add(1) > 1 { // The first request is lost.
+				_, _ = bank.Pay(key, "order-17")
+			}
+			return "", errors.New("timeout")
+		}
+		find := func(_ context.Context, q reconcile.Query) (id string, found bool, err error) {
+			return "re_1", bank.HasPaid(q.DownstreamKey), nil
 		}
 		// Assume that a request takes effect within two minutes, if at all.
 		recovery := reconcile.Lookup(2*time.Minute, find)
@@ -32,37 +39,14 @@ func TestLookupPaysOnceWhenProviderNeverResponds(t *testing.T) {
 		defer cancel()
 		err := consumer.Run(ctx, consumer.Config{
 			Operation: "refund", Source: q.Source(), Store: memstore.New(),
-			Handler: consumer.Call(provider.refund), Recovery: recovery,
+			Handler: consumer.Call(refund), Recovery: recovery,
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if left := q.Len() + len(q.DeadLetters()); provider.requests != 2 || left != 0 {
+		if left := q.Len() + len(q.DeadLetters()); requests.Load() != 2 || left != 0 {
 			t.Errorf("got %d requests and %d unacked messages, want 2 (one lost, one paid) and 0",
-				provider.requests, left)
+				requests.Load(), left)
 		}
 	})
-}
-
-// silentProvider drops the first request and pays all later ones, but always returns a timeout error.
-type silentProvider struct {
-	mu       sync.Mutex
-	requests int
-	paid     map[string]string
-}
-
-func (p *silentProvider) refund(_ context.Context, key string, _ int) (string, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.requests++
-	if p.requests > 1 {
-		p.paid[key] = "re_1"
-	}
-	return "", errors.New("timeout")
-}
-
-func (p *silentProvider) FindRefund(_ context.Context, key string) (string, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.paid[key], nil
 }
