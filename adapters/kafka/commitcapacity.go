@@ -30,6 +30,9 @@ const (
 	// metadataRedriveAheadLimit is the usage at which a redrive stops adding ranges beyond the last forwarded offset.
 	// This leaves room to redrive earlier dead letters that were skipped.
 	metadataRedriveAheadLimit = 0.68
+	// metadataRedriveTogetherLimit is the usage at which a redrive starts to send one dead letter at a time, so that
+	// the limits above are checked after each. The space up to them holds maxRedrivenTogether ranges.
+	metadataRedriveTogetherLimit = 0.5
 )
 
 // updateCommitMetadataUsage updates the partition's metadataUsage. The caller holds mu.
@@ -96,4 +99,12 @@ func (s *Source) canCommitRedrive(r *recordDelivery) bool {
 	}
 	first, _, _ := p.tracker.CommitOffset()
 	return r.offset == first
+}
+
+// canCommitRedrivesTogether reports whether the commit metadata of r's partition has room for maxRedrivenTogether more
+// dead letters.
+func (s *Source) canCommitRedrivesTogether(r *recordDelivery) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.metadataLimit == defaultMetadataLimit && r.part.metadataUsage < metadataRedriveTogetherLimit
 }

@@ -236,31 +236,9 @@ func (s *Source) OriginalTopic(m *queue.Message) string {
 // fails without sending if the commit metadata has no room left. Check the error from [Source.Close] to find out
 // whether the commit succeeded.
 func (s *Source) Redrive(ctx context.Context, m *queue.Message, topic string, formerNames ...string) error {
-	const what = "redrive"
-	r, err := s.deliveryOf(what, m)
+	r, rec, err := s.copyForRedrive(m, topic, formerNames)
 	if err != nil {
 		return err
-	}
-	if err := s.checkStillHeld(r); err != nil {
-		return fmt.Errorf("kafka: %s message %s: %w", what, m.ID, err)
-	}
-	if r.forwarded != nil && r.forwarded.decodeErr != nil {
-		return fmt.Errorf("kafka: %s message %s: %w: %w", what, m.ID, queue.ErrMisconfigured, r.forwarded.decodeErr)
-	}
-	if from := s.OriginalTopic(m); from != "" && from != topic && !slices.Contains(formerNames, from) {
-		return fmt.Errorf("kafka: %s message %s: %w: the message came from the topic %.249q; %s",
-			what, m.ID, queue.ErrMisconfigured, from, wrongTopicAdvice(m, topic))
-	}
-	if !s.canCommitRedrive(r) {
-		return fmt.Errorf("kafka: %s message %s: %w", what, m.ID, errTooManyRedriveGaps)
-	}
-	rec := &kgo.Record{Topic: topic, Key: r.key, Value: r.value, Headers: slices.Clone(r.originalHeaders())}
-	if r.forwarded != nil {
-		rec.Headers = appendHeader(rec.Headers, deadletter.AttributeSource, r.forwarded.source)
-	}
-	rec.Headers = appendHeader(rec.Headers, deadletter.AttributeIdentity, m.Identity)
-	if t := r.sentAt(); !t.IsZero() {
-		rec.Headers = appendHeader(rec.Headers, deadletter.AttributeSentAt, dlqmeta.FormatTime(t))
 	}
 	if err := s.producer.produce(ctx, rec); err != nil {
 		if isRecordError(err) {
@@ -271,6 +249,40 @@ func (s *Source) Redrive(ctx context.Context, m *queue.Message, topic string, fo
 	s.trackRedrive(r)
 	s.markForwardedRecordDone(r)
 	return nil
+}
+
+// copyForRedrive returns a dead letter's delivery and the record to send, or the reason why it must not be redriven.
+func (s *Source) copyForRedrive(
+	m *queue.Message, topic string, formerNames []string,
+) (*recordDelivery, *kgo.Record, error) {
+	const what = "redrive"
+	r, err := s.deliveryOf(what, m)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := s.checkStillHeld(r); err != nil {
+		return nil, nil, fmt.Errorf("kafka: %s message %s: %w", what, m.ID, err)
+	}
+	if r.forwarded != nil && r.forwarded.decodeErr != nil {
+		return nil, nil, fmt.Errorf("kafka: %s message %s: %w: %w",
+			what, m.ID, queue.ErrMisconfigured, r.forwarded.decodeErr)
+	}
+	if from := s.OriginalTopic(m); from != "" && from != topic && !slices.Contains(formerNames, from) {
+		return nil, nil, fmt.Errorf("kafka: %s message %s: %w: the message came from the topic %.249q; %s",
+			what, m.ID, queue.ErrMisconfigured, from, wrongTopicAdvice(m, topic))
+	}
+	if !s.canCommitRedrive(r) {
+		return nil, nil, fmt.Errorf("kafka: %s message %s: %w", what, m.ID, errTooManyRedriveGaps)
+	}
+	rec := &kgo.Record{Topic: topic, Key: r.key, Value: r.value, Headers: slices.Clone(r.originalHeaders())}
+	if r.forwarded != nil {
+		rec.Headers = appendHeader(rec.Headers, deadletter.AttributeSource, r.forwarded.source)
+	}
+	rec.Headers = appendHeader(rec.Headers, deadletter.AttributeIdentity, m.Identity)
+	if t := r.sentAt(); !t.IsZero() {
+		rec.Headers = appendHeader(rec.Headers, deadletter.AttributeSentAt, dlqmeta.FormatTime(t))
+	}
+	return r, rec, nil
 }
 
 // wrongTopicAdvice says what to do with a dead letter that did not come from topic.

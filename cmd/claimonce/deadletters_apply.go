@@ -20,7 +20,7 @@ type deadLetterAction struct {
 	summary          string              // the label of the final count
 	deadLetters      []triage.DeadLetter // the part of the batch that the preview did not skip
 
-	apply func(context.Context, triage.DeadLetter) error // called concurrently
+	apply triage.DeadLetterAction
 }
 
 // confirmAndApply applies the action if the operator confirms it. A skipped dead letter is an error, unless the
@@ -55,8 +55,7 @@ func (a *app) applyToDeadLetters(
 	done := 0
 	defer func() { fmt.Fprintf(a.stderr, "%s: %d\n", action.summary, done) }()
 	advance, finish := a.client.Progress("dead letters handled", int64(len(action.deadLetters)))
-	err := batch.ForEach(ctx, action.deadLetters, r.rate, func(ctx context.Context, l triage.DeadLetter) error {
-		err := action.apply(ctx, l)
+	err := batch.Apply(ctx, action.apply, action.deadLetters, r.rate, func(l triage.DeadLetter, err error) error {
 		mu.Lock()
 		defer mu.Unlock()
 		advance(1)

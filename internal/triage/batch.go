@@ -64,6 +64,40 @@ func mapConcurrently[T, R any](
 	return results, joinFirstAndAuditErrors(errs)
 }
 
+// A recordReader reads records concurrently until its first error, and one at a time from then on. A throttled table
+// may still allow that, and an operator has no flag to slow these reads down.
+type recordReader[T, R any] struct{ sequential bool }
+
+// concurrency returns how many reads readAll would now make at once.
+func (r *recordReader[T, R]) concurrency() int {
+	if r.sequential {
+		return 1
+	}
+	return maxConcurrentKeys
+}
+
+// readAll returns the results in order. With an error, it returns those that precede the failed read.
+func (r *recordReader[T, R]) readAll(ctx context.Context, items []T, read func(T) (R, error)) (results []R, _ error) {
+	if !r.sequential {
+		results, err := mapConcurrently(ctx, RateAndProgressOptions{}, items, read)
+		if err == nil {
+			return results, nil
+		}
+		if ctx.Err() != nil {
+			return nil, err
+		}
+		r.sequential = true
+	}
+	for _, item := range items {
+		result, err := read(item)
+		if err != nil {
+			return results, err
+		}
+		results = append(results, result)
+	}
+	return results, nil
+}
+
 // throttle waits until the item at index is due. Due times are computed relative to start because sub-millisecond
 // sleeps take much longer than requested, so a fixed pause between items would fall behind the target rate.
 func (opts RateAndProgressOptions) throttle(ctx context.Context, start time.Time, index int) {

@@ -9,21 +9,41 @@ import (
 	"github.com/claimonce/claimonce/internal/detachedctx"
 )
 
-// ForEach calls apply for the given dead letters, starting at most perSecond calls a second, or without a limit if that
-// is 0. The calls run concurrently, except that those for one FIFO group or one idempotency key run in order, and so do
-// all calls on Kafka. apply may call [DeadLetterBatch.RedriveOne] or [DeadLetterBatch.DiscardOne].
+// A DeadLetterAction is a redrive or a discard. It is split into stages so that the slow ones can overlap even if the
+// dead letters have to be handled in order. A stage runs only if those before it have succeeded.
+type DeadLetterAction struct {
+	admit   func(DeadLetter) error                  // makes no request
+	prepare func(context.Context, DeadLetter) error // writes the audit entry and rereads the record
+	perform func(context.Context, DeadLetter) error // sends or removes the dead letter
+	// performTogether is a shortcut for calling perform in order. done may be shorter than the list. The dead letters
+	// that are not done have failed if there is an error, and are otherwise left to perform.
+	performTogether func(context.Context, []DeadLetter) (done []bool, err error)
+	auditFailure    func(context.Context, DeadLetter, error) // for a dead letter that was prepared but not performed
+}
+
+// A ReportFunc receives the result of an action on one dead letter. It returns an error to stop the rest, and may be
+// called concurrently.
+type ReportFunc func(l DeadLetter, result error) error
+
+// Apply applies the action to the given dead letters, starting at most perSecond a second, or without a limit if that
+// is 0. They are handled concurrently, except that those of one FIFO group or one idempotency key take effect in order,
+// and so do all of them on Kafka.
 //
-// After an error, or once ctx is done, no call starts. Those in flight get 10 s to finish, because a canceled call
-// could send or delete a message without reporting it. ForEach waits for them and returns the first error.
-func (b *DeadLetterBatch) ForEach(
-	ctx context.Context, deadLetters []DeadLetter, perSecond float64, apply func(context.Context, DeadLetter) error,
+// After report has returned an error, or once ctx is done, no dead letter is started. Those in progress get 10 s to
+// finish, because a canceled call could send or delete a message without reporting it. Apply waits for them and returns
+// the first error.
+func (b *DeadLetterBatch) Apply(
+	ctx context.Context, action DeadLetterAction, deadLetters []DeadLetter, perSecond float64, report ReportFunc,
 ) error {
+	if b.redriver.commitsOffsets() {
+		return b.applyInOrder(ctx, action, deadLetters, perSecond, report)
+	}
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	callCtx, cancel := detachedctx.WithGracePeriod(ctx, callTimeout)
 	defer cancel()
 	limiter := newCallLimiter(perSecond)
-	for _, round := range b.splitIntoRounds(deadLetters) {
+	for _, round := range splitIntoRounds(deadLetters) {
 		var wg sync.WaitGroup
 		for _, l := range round {
 			if !limiter.acquire(ctx) {
@@ -32,7 +52,7 @@ func (b *DeadLetterBatch) ForEach(
 			}
 			wg.Go(func() {
 				defer limiter.release()
-				if err := apply(callCtx, l); err != nil {
+				if err := report(l, b.applyOne(callCtx, l, action)); err != nil {
 					stop(err)
 				}
 			})
@@ -42,12 +62,27 @@ func (b *DeadLetterBatch) ForEach(
 	return context.Cause(ctx)
 }
 
-// splitIntoRounds puts each dead letter in a later round than every earlier one with which it shares a sequence, so
-// that those of one round can be handled concurrently. An empty name is not a sequence.
-func (b *DeadLetterBatch) splitIntoRounds(deadLetters []DeadLetter) (rounds [][]DeadLetter) {
+func (b *DeadLetterBatch) applyOne(ctx context.Context, l DeadLetter, action DeadLetterAction) (err error) {
+	defer func() { b.recordResult(l, err) }()
+	if err := action.admit(l); err != nil {
+		return err
+	}
+	if err := action.prepare(ctx, l); err != nil {
+		return err
+	}
+	if err := action.perform(ctx, l); err != nil {
+		action.auditFailure(ctx, l, err)
+		return err
+	}
+	return nil
+}
+
+// splitIntoRounds puts each dead letter in a later round than every earlier one with the same FIFO group or
+// idempotency key, so that those of one round can be handled concurrently.
+func splitIntoRounds(deadLetters []DeadLetter) (rounds [][]DeadLetter) {
 	nextRound := map[string]int{}
 	for _, l := range deadLetters {
-		round, sequences := 0, b.sequencesOf(l)
+		round, sequences := 0, []string{l.Message.Group, l.Record.Key.ID}
 		for _, name := range sequences {
 			round = max(round, nextRound[name])
 		}
@@ -62,15 +97,6 @@ func (b *DeadLetterBatch) splitIntoRounds(deadLetters []DeadLetter) (rounds [][]
 		rounds[round] = append(rounds[round], l)
 	}
 	return rounds
-}
-
-// sequencesOf names the sequences within which l must keep its place. Kafka's dead letters form a single one, because
-// a worker may rely on the order of a whole partition, and a nearly full commit accepts only the oldest dead letter.
-func (b *DeadLetterBatch) sequencesOf(l DeadLetter) []string {
-	if b.redriver.commitsOffsets() {
-		return []string{"all"}
-	}
-	return []string{l.Message.Group, l.Record.Key.ID}
 }
 
 // A callLimiter limits both the rate of calls and how many are in flight. The rate may protect a provider, so a stall

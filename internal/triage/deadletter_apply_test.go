@@ -20,17 +20,18 @@ func (b fixture) forEach(
 ) (done []string, _ error) {
 	batch := must(b.ReceiveDeadLetters(ctx, r, selectJobs()))
 	var mu sync.Mutex
-	err := batch.ForEach(ctx, batch.DeadLetters, perSecond, func(ctx context.Context, l triage.DeadLetter) error {
-		if err := apply(ctx, l.Message.ID); err != nil {
-			return err
-		}
+	prepare := func(ctx context.Context, l triage.DeadLetter) error { return apply(ctx, l.Message.ID) }
+	action := triage.NewDeadLetterAction(prepare, func(_ context.Context, l triage.DeadLetter) error {
 		mu.Lock()
 		defer mu.Unlock()
 		done = append(done, l.Message.ID)
 		return nil
 	})
+	err := batch.Apply(ctx, action, batch.DeadLetters, perSecond, stopOnError)
 	return done, err
 }
+
+func stopOnError(_ triage.DeadLetter, err error) error { return err }
 
 func TestOnlyUnrelatedDeadLettersOvertakeEachOther(t *testing.T) {
 	for name, c := range map[string]struct {

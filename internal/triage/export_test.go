@@ -1,7 +1,17 @@
 package triage
 
+import "context"
+
 // ErrReadOnly exports errReadOnly for tests.
 var ErrReadOnly = errReadOnly
 
 // DescribeRedrivePrecondition is exported so that tests can call it on records that they have modified directly.
 var DescribeRedrivePrecondition = describeRedrivePrecondition
+
+// NewDeadLetterAction returns an action that consists of the two given stages.
+func NewDeadLetterAction(prepare, perform func(context.Context, DeadLetter) error) DeadLetterAction {
+	action := new(DeadLetterBatch).DiscardAction(Actor{}, false, nil)
+	action.admit = func(DeadLetter) error { return nil }
+	action.prepare, action.perform = prepare, perform
+	return action
+}
