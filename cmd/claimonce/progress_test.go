@@ -17,10 +17,13 @@ func TestSlowListsOfRecordsShowProgress(t *testing.T) {
 		for i := range 35 {
 			h.seed(fmt.Sprint("order-", i), true, errReset)
 		}
-		h.server.Inject(awstest.Delay("GetItem", 2*time.Second, 0))
 		for _, line := range []string{"list", "terminate --exhausted -o refund --reason test"} {
+			// After an error, the records are read one at a time.
+			h.server.Inject(awstest.FailBefore("GetItem", 400, "ErrorThatTheSDKDoesNotRetry").Once())
+			removeDelay := h.server.Inject(awstest.Delay("GetItem", 2*time.Second, 0))
 			_, _, stderr := h.run(line)
-			wantTexts(t, stderr, "30 records read so far, about 10s left")
+			removeDelay()
+			wantTexts(t, stderr, "29 records read so far, about 12s left")
 		}
 	})
 }
