@@ -81,7 +81,7 @@ func TestKafkaRedriveIsAtLeastAsFastAsSQS(t *testing.T) {
 			wantTexts(t, e.exec("redrive --yes --limit 100000 "+e.flags, exitOK), fmt.Sprint("refunds: ", count))
 		}))
 	}, "standard", "Kafka")
-	t.Log(took)
+	t.Logf("SQS and Kafka took %v", took)
 	if len(took) == 2 && took[1] > took[0] {
 		t.Errorf("got %v on Kafka, want at most the %v on SQS", took[1], took[0])
 	}

@@ -284,6 +284,7 @@ func (m timing) commands() {
 	m.forEachKey("paid", func(id string) { m.seed(id, true, errReset) })
 	time.Sleep(time.Hour)
 	m.command("list", 350, "list --limit 100000"+scope)
+	m.command("terminate --exhausted, preview", 350, "terminate --exhausted --reason timing --limit 100000"+scope)
 	compare := fmt.Sprintf("compare -o refund --step charge --paid status=paid --from %s --to %s %s",
 		from, listTime(), m.linesFile("statement.csv", statement...))
 	m.command("compare --apply", 40, compare+apply)

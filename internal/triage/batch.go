@@ -68,14 +68,6 @@ func mapConcurrently[T, R any](
 // may still allow that, and an operator has no flag to slow these reads down.
 type recordReader[T, R any] struct{ sequential bool }
 
-// concurrency returns how many reads readAll would now make at once.
-func (r *recordReader[T, R]) concurrency() int {
-	if r.sequential {
-		return 1
-	}
-	return maxConcurrentKeys
-}
-
 // readAll returns the results in order. With an error, it returns those that precede the failed read.
 func (r *recordReader[T, R]) readAll(ctx context.Context, items []T, read func(T) (R, error)) (results []R, _ error) {
 	if !r.sequential {
@@ -96,6 +88,31 @@ func (r *recordReader[T, R]) readAll(ctx context.Context, items []T, read func(T
 		results = append(results, result)
 	}
 	return results, nil
+}
+
+// readUntilFull reads the items with a [recordReader] and visits the results in order, until room returns 0. Each visit
+// may use up one unit of room. It reports whether any items are left.
+func readUntilFull[T, R any](
+	ctx context.Context, items []T, room func() int, read func(T) (R, error), visit func(R) error,
+) (more bool, _ error) {
+	var reader recordReader[T, R]
+	for len(items) > 0 && room() > 0 {
+		n := min(len(items), room(), maxConcurrentKeys)
+		if reader.sequential {
+			n = 1
+		}
+		results, readErr := reader.readAll(ctx, items[:n], read)
+		for _, result := range results {
+			if err := visit(result); err != nil {
+				return false, err
+			}
+		}
+		if readErr != nil {
+			return false, readErr
+		}
+		items = items[n:]
+	}
+	return len(items) > 0, nil
 }
 
 // throttle waits until the item at index is due. Due times are computed relative to start because sub-millisecond
