@@ -217,7 +217,8 @@ func (m timing) calls() {
 	m.report("Do, duplicates", 300, m.timed(func() { m.doEach("do", dedupe.Config{}, succeed) }))
 
 	route := idemhttp.JSON(orPanic(idemhttp.New(m.store, idemhttp.Config{SingleTenant: true})), "pay",
-		dedupe.AtMostOnce(), http.StatusOK, func(context.Context, *dedupe.Operation, int) (int, error) { return 1, nil })
+		dedupe.AtMostOnce(), http.StatusOK,
+		func(context.Context, *dedupe.Operation, int) (int, error) { return 1, nil })
 	m.report("HTTP", 300, m.timed(func() {
 		m.forEachKey("http", func(id string) {
 			w := httptest.NewRecorder()
