@@ -230,7 +230,7 @@ func (a arguments) config() Config {
 func (a arguments) result() RunResult {
 	r := RunResult{
 		RetryLocally: a.has("delay"), Delay: a.duration("delay", 0),
-		RetryAfter: a.duration("retry-after", 0), Partial: a.has("partial"),
+		RetryAfter: a.duration("retry-after", 0), Partial: a.has("partial"), Park: a.has("park"),
 	}
 	for name, outcome := range outcomes {
 		if a.has(name) {

@@ -1,0 +1,86 @@
+package consumer
+
+import (
+	"time"
+
+	"github.com/claimonce/claimonce/consumer/internal/worker"
+	"github.com/claimonce/claimonce/internal/broker/retrypolicy"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// The delays that policy.decide chooses cover a whole lease, because each redelivery uses up a receive. An attempt or a
+// lookup usually finishes within seconds, though. This file keeps the message in the worker for those seconds and
+// checks its record again, which costs no receive.
+
+// maxRecheckAge is the age up to which an attempt in another process is expected to finish soon.
+const maxRecheckAge = 8 * time.Second
+
+// A deferredWait is the settlement of a duplicate that is first being rechecked.
+type deferredWait struct {
+	settlement   queue.Settlement
+	endsAt       time.Time // when the settlement's delay ends
+	attemptStart time.Time // when the attempt in progress began, on the local clock
+}
+
+// recheckBefore replaces a wait with a recheck if what the message is waiting for is about to finish.
+func (t *deliveryTask) recheckBefore(settlement queue.Settlement, f facts) queue.Settlement {
+	if !worker.IsWait(settlement) || f.foundCrash {
+		return settlement
+	}
+	if f.outcome == engine.MessageInProgress {
+		now := time.Now()
+		age := max(t.route.engine.Now().Sub(f.record.Lease.ClaimedAt), 0) // The owner's clock may be ahead.
+		t.deferred = &deferredWait{settlement, now.Add(settlement.Delay), now.Add(-age)}
+		return t.waitForAttempt(true)
+	}
+	if f.outcome == engine.MessageOutcomeUnknown && t.route.hasLookups {
+		return t.waitForFirstLookup(settlement, f)
+	}
+	return settlement
+}
+
+// recheckAttempt ends processing if the message is a duplicate that must keep waiting. It reads the record instead of
+// claiming it, because a claim would retry a failed attempt before its backoff ends.
+func (t *deliveryTask) recheckAttempt() (settlement queue.Settlement, ok bool) {
+	if t.deferred != nil && time.Now().Before(t.deferred.endsAt) {
+		// After a store error, the duplicate simply waits as it would have without a recheck.
+		if rec, err := t.route.engine.Load(t.StoreContext(), t.Event.Key); err != nil || !rec.Terminal() {
+			return t.waitForAttempt(err == nil && rec.State == store.StateInProgress), false
+		}
+	}
+	t.deferred = nil
+	return settlement, true
+}
+
+// waitForAttempt returns either another recheck, or what remains of the deferred wait.
+func (t *deliveryTask) waitForAttempt(isRunning bool) queue.Settlement {
+	wait := t.deferred
+	age, left := time.Since(wait.attemptStart), max(time.Until(wait.endsAt), 0)
+	if isRunning && age < maxRecheckAge && t.CanRecheck() && t.CanRecheckOften() {
+		return t.Recheck(min(retrypolicy.RecheckDelay(age), left), wait.endsAt)
+	}
+	t.deferred = nil
+	wait.settlement.Delay = left
+	return wait.settlement
+}
+
+// waitForFirstLookup spends the first lookup's margin in the worker, if the message has returned without that margin:
+// see policy.waitForOutcome. The next run claims the key again, which changes nothing while the outcome is unknown.
+func (t *deliveryTask) waitForFirstLookup(settlement queue.Settlement, f facts) queue.Settlement {
+	rec, ruleSet := f.record, t.route.engine.Rules()
+	sinceDue := t.route.engine.Now().Sub(ruleSet.SearchableAt(rec))
+	margin := retrypolicy.LookupMargin(f.waited - sinceDue)
+	left := 2*margin - sinceDue // This is the most that DelayUntilLookup adds.
+	isDue := sinceDue >= -ruleSet.MaxClockSkew && left > 0
+	if !isDue || !rec.AwaitsLookup() || rec.Reconcile.Attempts > 1 || rules.IsHeld(rec) || !t.CanRecheck() {
+		return settlement
+	}
+	delay := margin
+	if t.CanRecheckOften() {
+		delay = retrypolicy.RecheckDelay(sinceDue)
+	}
+	return t.Recheck(min(delay, left), time.Now().Add(left))
+}
