@@ -112,6 +112,8 @@ func TestStoppedKafkaRedriveResumesInOrderWithoutDuplicates(t *testing.T) {
 				}
 				return writes == 30
 			}
+			// The failure is slow, so that later dead letters are ready to be sent.
+			fault.Before = func(context.Context, awstest.Call) { time.Sleep(time.Second) }
 			r.server.Inject(fault.Once())
 			r.timed(func() { wantTexts(r.t, r.exec(r.line, exitFailed), "redriven to refunds: 29") })
 		},
