@@ -48,24 +48,36 @@ func TestBacklogKeepsHandlersBusy(t *testing.T) {
 }
 
 // On AWS, SQS is slower than DynamoDB, so the handlers stay busy only if each receive and ack overlaps with many fast
-// jobs.
-func TestNoOpHandlerThroughputIsLimitedOnlyByStoreWrites(t *testing.T) {
+// jobs. A worker prefetches little, so a slower queue leaves them idle. docs/benchmarks.md quotes these figures.
+func TestThroughputIsLimitedByStoreWritesUnlessTheQueueIsSlow(t *testing.T) {
 	t.Parallel()
-	const sqsCall, write = 20 * time.Millisecond, 5 * time.Millisecond
-	// The result depends on goroutine scheduling, so a shorter backlog could miss the target by chance.
-	const n = 12800
-	for _, workers := range []int{16, 64} {
-		withHarness(t, harnessConfig{heavy: workers > 16}, func(w *harness) {
-			w.add(n, 0, "")
+	const ms, write = time.Millisecond, 5 * time.Millisecond
+	for i, c := range []struct {
+		sqsCall, work time.Duration
+		n, workers    int
+		target        float64
+	}{
+		// The result depends on goroutine scheduling, so a shorter backlog could miss these two targets by chance.
+		{20 * ms, 0, 12800, 16, 0.95},
+		{20 * ms, 0, 12800, 64, 0.95},
+		{50 * ms, 0, 3000, 16, 0.35},
+		{100 * ms, 0, 3000, 16, 0.12},
+		{20 * ms, 50 * ms, 3000, 64, 0.95},
+		{50 * ms, 50 * ms, 3000, 64, 0.95},
+		{100 * ms, 50 * ms, 3000, 64, 0.5},
+	} {
+		withHarness(t, harnessConfig{heavy: i > 0}, func(w *harness) {
+			w.add(c.n, c.work, "")
 			w.undelay()
-			ofSQS := awstest.Delay("", sqsCall/2, sqsCall/2)
+			ofSQS := awstest.Delay("", c.sqsCall/2, c.sqsCall/2)
 			ofSQS.Match = func(c awstest.Call) bool { return c.Service == "sqs" }
 			w.server.Inject(ofSQS)
 			w.server.Inject(awstest.Delay("", write/2, write/2))
-			w.start(1, consumer.Config{Workers: workers})
-			w.await(n)
-			title := fmt.Sprintf("throughput relative to ideal: SQS 20 ms, DynamoDB 5 ms, no work, %d workers", workers)
-			w.atLeast(title, w.busy(write)/float64(workers), 0.95)
+			w.start(1, consumer.Config{Workers: c.workers})
+			w.await(c.n)
+			title := fmt.Sprintf("throughput relative to ideal: SQS %v, DynamoDB %v, jobs of %v, %d workers",
+				c.sqsCall, write, c.work, c.workers)
+			w.atLeast(title, w.busy(write)/float64(c.workers), c.target)
 		})
 	}
 }

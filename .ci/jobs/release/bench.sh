@@ -18,6 +18,7 @@ large_table() {
   local output=$RUN_DIR/bench-table.out
   make bench-table | tee "$output" || return
   grep '^--- PASS: TestCompareAndExportKeepUpWithALargeTable ' "$output" &&
+    grep '^--- PASS: TestEveryInterfaceKeepsUpWithALargeInput ' "$output" &&
     grep '^--- PASS: TestDeadLetterCommandsKeepUpWithALargeIncident ' "$output" &&
     grep '^--- PASS: TestScanKeepsUpWithALargeTable ' "$output" && grep '^BenchmarkCompareAMillion/' "$output"
 }
