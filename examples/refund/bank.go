@@ -16,7 +16,7 @@ import (
 type bank struct{ url string }
 
 // An entry is the bank's record of one refund.
-type entry struct{ ID, Status string }
+type entry struct{ ID, Reference, Status string }
 
 func (b bank) refund(ctx context.Context, downstreamKey string, r Refund) (string, error) {
 	if r.Charge == "" || r.Cents <= 0 { // A missing or misspelled field arrives as zero.
@@ -69,7 +69,13 @@ func (b bank) find(ctx context.Context, q reconcile.Query) (id string, found boo
 	if err := b.call(ctx, http.MethodGet, "/refunds?reference="+q.DownstreamKey, nil, &entries); err != nil {
 		return "", false, err
 	}
+	if entries == nil { // An empty list is not nil.
+		return "", false, errors.New("the search returned no list")
+	}
 	for _, e := range entries {
+		if e.Reference != q.DownstreamKey { // A bank may ignore a filter that it doesn't know.
+			return "", false, fmt.Errorf("the search returned the unrelated refund %s", e.ID)
+		}
 		switch e.Status {
 		case "paid", "pending":
 			return e.ID, true, nil

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync"
 	"testing"
 
@@ -22,8 +23,8 @@ type response struct {
 
 // A fakeBank ignores idempotency keys. It gives the scripted responses first, and then pays every request.
 type fakeBank struct {
-	script, searches []response
-	listedAs         string // the status that a search reports for a payment; "paid" by default
+	script, searches []response // REF in the body of a search stands for the requested reference
+	listedAs         string     // the status that a search reports for a payment; "paid" by default
 
 	mu   sync.Mutex
 	paid []string // the reference of each payment
@@ -60,13 +61,14 @@ func (f *fakeBank) search(w http.ResponseWriter, r *http.Request) {
 	if len(f.searches) > 0 {
 		next := f.searches[0]
 		f.searches = f.searches[1:]
+		next.body = strings.ReplaceAll(next.body, "REF", r.FormValue("reference"))
 		next.write(w)
 		return
 	}
 	entries := []entry{}
 	for _, reference := range f.paid {
 		if reference == r.FormValue("reference") {
-			entries = append(entries, entry{ID: "re_1", Status: cmp.Or(f.listedAs, "paid")})
+			entries = append(entries, entry{ID: "re_1", Reference: reference, Status: cmp.Or(f.listedAs, "paid")})
 		}
 	}
 	_ = json.NewEncoder(w).Encode(entries)
@@ -143,7 +145,7 @@ func TestLostDeclineWaitsForAnOperator(t *testing.T) {
 	t.Parallel()
 	fake := &fakeBank{
 		script:   []response{{}, {status: 402, body: `{"code":"charge_disputed"}`}},
-		searches: []response{{status: 200, body: `[{"id":"re_1","status":"declined"}]`}},
+		searches: []response{{status: 200, body: `[{"id":"re_1","reference":"REF","status":"declined"}]`}},
 	}
 	run(t, fake, consumertest.Unknown, 0)
 }
@@ -156,12 +158,20 @@ func TestUnclearSearchDoesNotCountAsNotFound(t *testing.T) {
 		{status: 404, body: `[]`},
 		{status: 200, body: "Back soon"},
 		{status: 200, body: `{"error":"try again"}`},
-		{status: 200, body: `[{"id":"re_0","status":"declined"},{"id":"re_1","status":"pending"}]`},
+		{status: 200, body: `null`},
+		{status: 200, body: `[{"id":"re_0","reference":"REF","status":"declined"},
+			{"id":"re_1","reference":"REF","status":"pending"}]`},
 	} {
 		fake := &fakeBank{script: []response{{pays: true, status: 502}}, searches: []response{search}}
 		run(t, fake, consumertest.Completed, 1)
 	}
 	run(t, &fakeBank{script: []response{{pays: true}}, listedAs: "in_review"}, consumertest.Unknown, 1)
+}
+
+func TestAnotherRefundInTheSearchDoesNotCountAsFound(t *testing.T) {
+	t.Parallel()
+	unfiltered := response{status: 200, body: `[{"id":"re_0","reference":"another","status":"paid"}]`}
+	run(t, &fakeBank{script: []response{{status: 502}}, searches: []response{unfiltered}}, consumertest.Completed, 1)
 }
 
 func TestRefundWaitsWhileBankIsDown(t *testing.T) {

@@ -1,8 +1,8 @@
 // Command fakebank is a bank for the refund worker. It ignores idempotency keys, so it pays every request that it
 // receives, and it keeps its refunds in memory. It listens on 127.0.0.1 and writes its URL to bank.env.
 //
-//	POST /refunds               {"reference":"…","charge":"ch_1","cents":4200} -> {"id":"re_1","status":"paid"}
-//	GET  /refunds?reference=…   -> [{"id":"re_1","status":"paid"}]
+//	POST /refunds               {"reference":"…","charge":"ch_1","cents":4200} -> {"id":"re_1","status":"paid",…}
+//	GET  /refunds?reference=…   -> [{"id":"re_1","reference":"…","status":"paid"}]
 //
 // It declines the charge ch_disputed. It pays ch_slow at once but responds after 30 seconds, which gives you time to
 // kill the worker.
@@ -21,8 +21,9 @@ import (
 )
 
 type entry struct {
-	ID     string `json:"id"`
-	Status string `json:"status"`
+	ID        string `json:"id"`
+	Reference string `json:"reference"`
+	Status    string `json:"status"`
 }
 
 type bank struct {
@@ -59,7 +60,7 @@ func (b *bank) pay(reference string) entry {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.payments++
-	paid := entry{ID: fmt.Sprint("re_", b.payments), Status: "paid"}
+	paid := entry{ID: fmt.Sprint("re_", b.payments), Reference: reference, Status: "paid"}
 	b.entries[reference] = append(b.entries[reference], paid)
 	return paid
 }
