@@ -40,21 +40,25 @@ func (r *recordDelivery) RedriveTogether(
 		deliveries = append(deliveries, delivery)
 		records = append(records, record)
 	}
-	var failedTopic string
-	err := s.producer.withProduceTimeout(ctx, func(ctx context.Context) (failure error) {
-		for i, err := range s.producer.ordered.produce(ctx, records) {
-			sent = append(sent, err == nil)
-			if err == nil {
-				s.trackRedrive(deliveries[i])
-				s.markForwardedRecordDone(deliveries[i])
-			} else if failure == nil && !isRecordError(err) {
-				failure, failedTopic = err, topics[i]
+	// Each write has its own timeout, because many large records can take long on a slow connection.
+	for len(sent) < len(records) && !slices.Contains(sent, false) {
+		var failedTopic string
+		err := s.producer.withProduceTimeout(ctx, func(ctx context.Context) (failure error) {
+			for _, err := range s.producer.ordered.produceNext(ctx, records[len(sent):]) {
+				i := len(sent)
+				sent = append(sent, err == nil)
+				if err == nil {
+					s.trackRedrive(deliveries[i])
+					s.markForwardedRecordDone(deliveries[i])
+				} else if failure == nil && !isRecordError(err) {
+					failure, failedTopic = err, topics[i]
+				}
 			}
+			return failure
+		})
+		if err != nil {
+			return sent, s.wrapError("redrive to the topic "+failedTopic, err)
 		}
-		return failure
-	})
-	if err != nil {
-		return sent, s.wrapError("redrive to the topic "+failedTopic, err)
 	}
 	return sent, nil
 }
@@ -70,18 +74,11 @@ type orderedProducer struct {
 	clientErr error
 }
 
-// produce returns the result of each record that it has tried to write. It stops after the first write with a failure.
-func (p *orderedProducer) produce(ctx context.Context, records []*kgo.Record) (results []error) {
-	for len(records) > 0 {
-		n := p.countNextWrite(records)
-		results = append(results, p.write(ctx, records[:n])...)
-		if slices.ContainsFunc(results, func(err error) bool { return err != nil }) {
-			break
-		}
-		if !slices.Contains(p.knownTopics, records[0].Topic) {
-			p.knownTopics = append(p.knownTopics, records[0].Topic)
-		}
-		records = records[n:]
+// produceNext writes as many of the first records as it can at once, and at least one. It returns the result of each.
+func (p *orderedProducer) produceNext(ctx context.Context, records []*kgo.Record) []error {
+	results := p.write(ctx, records[:p.countNextWrite(records)])
+	if results[0] == nil && !slices.Contains(p.knownTopics, records[0].Topic) {
+		p.knownTopics = append(p.knownTopics, records[0].Topic)
 	}
 	return results
 }

@@ -88,6 +88,21 @@ func TestKafkaRedriveKeepsOrderAcrossSlowChecksAndLargeRecords(t *testing.T) {
 	})
 }
 
+func TestKafkaRedriveOfLargeRecordsDoesNotTimeOutOnSlowConnection(t *testing.T) {
+	values, large := map[int][]byte{}, incompressibleValue(200<<10)
+	for i := range 20 {
+		values[i] = large
+	}
+	withOrderedRedrive(t, values, func(r orderedRedrive) {
+		r.cluster.ControlKey(kmsg.Produce.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+			r.cluster.SleepControl(func() { time.Sleep(time.Second) })
+			return nil, nil, false
+		})
+		r.exec(r.line, exitOK)
+		r.wantSent()
+	})
+}
+
 func TestRejectedKafkaRecordHoldsBackOnlyItsOwnKey(t *testing.T) {
 	withOrderedRedrive(t, map[int][]byte{43: incompressibleValue(20_000)}, func(r orderedRedrive) {
 		limit := []kadm.AlterConfig{{Name: "max.message.bytes", Value: new("10000")}}
