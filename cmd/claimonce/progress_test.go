@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -19,7 +20,10 @@ func TestSlowListsOfRecordsShowProgress(t *testing.T) {
 		}
 		for _, line := range []string{"list", "terminate --exhausted -o refund --reason test"} {
 			// After an error, the records are read one at a time.
-			h.server.Inject(awstest.FailBefore("GetItem", 400, "ErrorThatTheSDKDoesNotRetry").Once())
+			// The error is as slow as a read, or it could end the first round before any other read has started.
+			failure := awstest.FailBefore("GetItem", 400, "ErrorThatTheSDKDoesNotRetry")
+			failure.Before = func(context.Context, awstest.Call) { time.Sleep(2 * time.Second) }
+			h.server.Inject(failure.Once())
 			removeDelay := h.server.Inject(awstest.Delay("GetItem", 2*time.Second, 0))
 			_, _, stderr := h.run(line)
 			removeDelay()
