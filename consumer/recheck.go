@@ -46,9 +46,14 @@ func (t *deliveryTask) recheckBefore(settlement queue.Settlement, f facts) queue
 // claiming it, because a claim would retry a failed attempt before its backoff ends.
 func (t *deliveryTask) recheckAttempt() (settlement queue.Settlement, ok bool) {
 	if t.deferred != nil && time.Now().Before(t.deferred.endsAt) {
-		// After a store error, the duplicate simply waits as it would have without a recheck.
-		if rec, err := t.route.engine.Load(t.StoreContext(), t.Event.Key); err != nil || !rec.Terminal() {
-			return t.waitForAttempt(err == nil && rec.State == store.StateInProgress), false
+		switch rec, err := t.route.engine.Load(t.StoreContext(), t.Event.Key); {
+		case err != nil: // The duplicate simply waits as it would have without a recheck.
+			return t.waitForAttempt(false), false
+		// An attempt sends its outbox messages after it completes, and the duplicate would send them a second time.
+		case rec.State == store.StateInProgress, rec.HasUnsentMessages():
+			return t.waitForAttempt(true), false
+		case !rec.Terminal():
+			return t.waitForAttempt(false), false
 		}
 	}
 	t.deferred = nil
@@ -68,19 +73,23 @@ func (t *deliveryTask) waitForAttempt(isRunning bool) queue.Settlement {
 }
 
 // waitForFirstLookup spends the first lookup's margin in the worker, if the message has returned without that margin:
-// see policy.waitForOutcome. The next run claims the key again, which changes nothing while the outcome is unknown.
+// see policy.canOmitLookupMargin. The next run claims the key again, which has no effect on an unknown outcome.
 func (t *deliveryTask) waitForFirstLookup(settlement queue.Settlement, f facts) queue.Settlement {
 	rec, ruleSet := f.record, t.route.engine.Rules()
 	sinceDue := t.route.engine.Now().Sub(ruleSet.SearchableAt(rec))
-	margin := retrypolicy.LookupMargin(f.waited - sinceDue)
-	left := 2*margin - sinceDue // This is the most that DelayUntilLookup adds.
-	isDue := sinceDue >= -ruleSet.MaxClockSkew && left > 0
-	if !isDue || !rec.AwaitsLookup() || rec.Reconcile.Attempts > 1 || rules.IsHeld(rec) || !t.CanRecheck() {
+	dueAfter := f.waited - sinceDue
+	marginEnd := retrypolicy.MaxDelayUntilLookup(dueAfter)
+	left := marginEnd - f.waited
+	inMargin := sinceDue >= -ruleSet.MaxClockSkew && left > 0
+	awaitsFirstLookup := rec.AwaitsLookup() && rec.Reconcile.Attempts <= 1 && !rules.IsHeld(rec)
+	timesOut := marginEnd >= t.route.cfg.UnknownTimeout // A recheck could dead-letter the message.
+	if !inMargin || !awaitsFirstLookup || timesOut || !t.CanRecheck() {
 		return settlement
 	}
-	delay := margin
+	delay := retrypolicy.LookupMargin(dueAfter)
 	if t.CanRecheckOften() {
 		delay = retrypolicy.RecheckDelay(sinceDue)
 	}
-	return t.Recheck(min(delay, left), time.Now().Add(left))
+	// If a shutdown requeues the message, it must wait as long as it would have without a recheck.
+	return t.Recheck(min(delay, left), time.Now().Add(max(left, settlement.Delay)))
 }

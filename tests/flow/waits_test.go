@@ -15,6 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
@@ -149,6 +150,34 @@ func TestRecheckedDuplicateDoesNotReturnEarly(t *testing.T) {
 	}
 }
 
+// The twin's record is completed while its messages are still being sent.
+func TestDuplicateLeavesTheOutboxToItsTwin(t *testing.T) {
+	t.Parallel()
+	withHarness(t, harnessConfig{}, func(w *harness) {
+		w.title = "duplicate, the twin takes 2 s to send its outbox: "
+		log, sends := &deliveryLog{h: w}, 0
+		cfg := consumer.Config{Observe: log.observe, Workers: 1}
+		cfg.Dedupe.Sender = outbox.SendFunc(func(context.Context, store.OutboxBatch) error {
+			w.locked(func() { sends++ })
+			time.Sleep(2 * time.Second)
+			return nil
+		})
+		cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, j job) (string, error) {
+			if _, err := w.inOneStep(ctx, op, j); err != nil {
+				return "", err
+			}
+			return "done", outbox.Send(ctx, op, dedupe.OutboxMessage{To: "receipts", Body: []byte("{}")})
+		})
+		jobs := w.newJobs(1, 2*time.Second, "")
+		w.start(2, cfg)
+		w.send(jobs...)
+		w.send(jobs...)
+		ackedAt, _ := log.awaitAcks(2)
+		w.atMost("sends", float64(w.count(&sends)), 1)
+		w.atMost("seconds in the queue", ackedAt.Seconds(), 7)
+	})
+}
+
 // One worker with one handler gets the duplicates, and then a healthy message. The duplicates' first claims take 10 ms
 // each, whether or not they are rechecked.
 func TestHealthyMessageDoesNotWaitBehindDuplicates(t *testing.T) {
@@ -224,7 +253,8 @@ func TestWorkerSettlesLostResponseSoonAfterItsLookup(t *testing.T) {
 	}{
 		{"SQS", harnessConfig{}, usual, quick, true, 10},
 		{"SQS, not found", harnessConfig{}, usual, quick, false, 10},
-		{"SQS, 5 receives", harnessConfig{maxReceives: 5}, usual, quick, true, 10},
+		{"SQS, 8 receives", harnessConfig{maxReceives: 8}, usual, quick, true, 10},
+		{"SQS, 5 receives, none to spare", harnessConfig{maxReceives: 5}, usual, quick, true, 40},
 		{"SQS, maxLatency of an hour", harnessConfig{}, time.Hour, quick, true, 10},
 		{"SQS, a lookup of 6 s", harnessConfig{}, usual, 6 * time.Second, true, 10},
 		{"SQS, a lookup of 16 s", harnessConfig{}, usual, 16 * time.Second, true, 25},
@@ -249,6 +279,64 @@ func TestWorkerSettlesLostResponseSoonAfterItsLookup(t *testing.T) {
 			w.atMost("receives", deliveries, 2)
 		})
 	}
+}
+
+// The timeout ends before the message returns, or while it could be waiting for a lookup in the worker.
+func TestUnknownTimeoutLeavesTheLookupItsMargin(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ timeout, takes time.Duration }{
+		{3 * time.Minute, 6 * time.Second}, {195 * time.Second, 15 * time.Second},
+	} {
+		withHarness(t, harnessConfig{}, func(w *harness) {
+			w.title = fmt.Sprintf("lost response, UnknownTimeout of %v, a lookup of %v: ", c.timeout, c.takes)
+			recovery := w.loseResponses(1, 2*time.Minute, c.takes, true)
+			w.startObserved(1, consumer.Config{Recovery: recovery, UnknownTimeout: c.timeout})
+			w.add(1, 0, "")
+			time.Sleep(5 * time.Minute)
+			w.atMost("dead letters", float64(w.deadLetters()), 0)
+		})
+	}
+}
+
+// The payment needs all five receives, so the message must not be in the worker that shuts down.
+func TestShutdownDuringLookupCostsNoScarceReceive(t *testing.T) {
+	t.Parallel()
+	const maxLatency = 2 * time.Minute
+	withHarness(t, harnessConfig{maxReceives: 5}, func(w *harness) {
+		w.title = "four lost responses and a shutdown, 5 receives: "
+		cfg := consumer.Config{Recovery: w.loseResponses(4, maxLatency, 10*time.Second, false)}
+		_, first := w.startObserved(1, cfg)
+		w.add(1, 0, "")
+		time.Sleep(lookupDueAfter(maxLatency) + 8*time.Second)
+		first.shutDown()
+		w.startObserved(1, cfg)
+		w.until(func() bool { return len(w.runs) > 0 || w.deadLetters() > 0 })
+		w.atMost("dead letters", float64(w.deadLetters()), 0)
+	})
+}
+
+// If the message returned before the second lookup, it would need another receive.
+func TestShutdownDuringRecheckKeepsTheWaitForTheNextLookup(t *testing.T) {
+	t.Parallel()
+	const maxLatency = 2 * time.Minute
+	withHarness(t, harnessConfig{}, func(w *harness) {
+		w.title = "lost response, a failed lookup and a shutdown: "
+		w.loseResponses(1, maxLatency, 0, true)
+		lookups := 0
+		recovery := reconcile.Lookup(maxLatency, func(context.Context, reconcile.Query) (string, bool, error) {
+			if w.locked(func() { lookups++ }); w.count(&lookups) == 1 {
+				return "", false, errTimeout
+			}
+			return "done", true, nil
+		})
+		log, first := w.startObserved(1, consumer.Config{Recovery: recovery})
+		w.add(1, 0, "")
+		time.Sleep(lookupDueAfter(maxLatency) + 10*time.Second)
+		first.shutDown()
+		w.start(1, consumer.Config{Recovery: recovery, Observe: log.observe, Handler: consumer.JSON(w.inOneStep)})
+		_, deliveries := log.awaitAcks(1)
+		w.atMost("receives", deliveries, 3)
+	})
 }
 
 // Each lookup takes a second, so most of these messages return before theirs has started.
