@@ -1,4 +1,4 @@
-//go:build long && integration
+//go:build integration
 
 package main
 
@@ -19,6 +19,7 @@ import (
 // The server is real, but the clock is fake. It stands still while a goroutine waits for a socket, so only the delay of
 // each round trip counts.
 func TestPostgresKeepsUpWithALargeInput(t *testing.T) {
+	basetest.SkipIfShort(t)
 	pgtest.NewSchemaURL(t) // The server must start outside the bubble.
 	timeInterfaces(t, func(e *discardEnv) {
 		// The default size of the pool depends on the number of CPUs.

@@ -9,6 +9,7 @@ release_bench() {
   fi
   go_test_module 'bench: go test' tests/bench "${BENCH_PACKAGES[@]}"
   check 'the cost per message has not increased' in_bench timeout 600 go run . check
+  check 'install PostgreSQL' need_postgres
   check 'commands keep up with a large table and queue, and a comparison of a million lines fits into 500 MiB' large_table
   check 'a short soak test detects an injected leak' finds_a_leak
 }
@@ -19,6 +20,7 @@ large_table() {
   make bench-table | tee "$output" || return
   grep '^--- PASS: TestCompareAndExportKeepUpWithALargeTable ' "$output" &&
     grep '^--- PASS: TestEveryInterfaceKeepsUpWithALargeInput ' "$output" &&
+    grep '^--- PASS: TestPostgresKeepsUpWithALargeInput ' "$output" &&
     grep '^--- PASS: TestDeadLetterCommandsKeepUpWithALargeIncident ' "$output" &&
     grep '^--- PASS: TestScanKeepsUpWithALargeTable ' "$output" && grep '^BenchmarkCompareAMillion/' "$output"
 }

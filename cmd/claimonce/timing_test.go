@@ -1,5 +1,3 @@
-//go:build long
-
 package main
 
 import (
@@ -35,6 +33,7 @@ import (
 
 // This benchmark is written as a test because only tests can use fake time, which does not account for CPU time.
 func TestEveryInterfaceKeepsUpWithALargeInput(t *testing.T) {
+	basetest.SkipUnlessLong(t)
 	timeInterfaces(t, func(e *discardEnv) {
 		e.useAuditTable()
 		e.store = orPanic(dynamo.New(dynamodb.NewFromConfig(e.aws()), "claimonce", dynamo.Config{}))
