@@ -71,7 +71,8 @@ func TestKeyReuseIsDeadLetteredAndLeavesRecordUnchanged(t *testing.T) {
 					w := h.StartWorker() // a new worker, with no in-memory state
 					for _, b := range bodies {
 						h.aws.sendKeyed("k", b)
-						elapse(time.Second)
+						// A message that arrives during a duplicate's rechecks would be requeued along with it.
+						elapse(10 * time.Second)
 					}
 					after := h.aws.record(keyOf("k"))
 					if after.Fingerprint != before.Fingerprint ||
