@@ -15,7 +15,8 @@ import (
 // lookup usually finishes within seconds, though. This file keeps the message in the worker for those seconds and
 // checks its record again, which costs no receive.
 
-// maxRecheckAge is the age up to which an attempt in another process is expected to finish soon.
+// maxRecheckAge is the age up to which an attempt in another process is expected to finish soon. It limits the
+// reads that a duplicate costs, and the time for which a duplicate of a long job stays in the worker.
 const maxRecheckAge = 8 * time.Second
 
 // A deferredWait is the settlement of a duplicate that is first being rechecked.
@@ -33,7 +34,9 @@ func (t *deliveryTask) recheckBefore(settlement queue.Settlement, f facts) queue
 	if f.outcome == engine.MessageInProgress {
 		now := time.Now()
 		age := max(t.route.engine.Now().Sub(f.record.Lease.ClaimedAt), 0) // The owner's clock may be ahead.
-		t.deferred = &deferredWait{settlement, now.Add(settlement.Delay), now.Add(-age)}
+		t.deferred = &deferredWait{
+			settlement: settlement, endsAt: now.Add(settlement.Delay), attemptStart: now.Add(-age),
+		}
 		return t.waitForAttempt(true)
 	}
 	if f.outcome == engine.MessageOutcomeUnknown && t.route.hasLookups {
@@ -72,8 +75,9 @@ func (t *deliveryTask) waitForAttempt(isRunning bool) queue.Settlement {
 	return wait.settlement
 }
 
-// waitForFirstLookup spends the first lookup's margin in the worker, if the message has returned without that margin:
-// see policy.canOmitLookupMargin. The next run claims the key again, which has no effect on an unknown outcome.
+// waitForFirstLookup keeps a message in the worker while its first lookup is running, for at most the margin that its
+// redelivery delay omitted: see policy.canOmitLookupMargin. The next run claims the key again, which has no effect on
+// an unknown outcome.
 func (t *deliveryTask) waitForFirstLookup(settlement queue.Settlement, f facts) queue.Settlement {
 	rec, ruleSet := f.record, t.route.engine.Rules()
 	sinceDue := t.route.engine.Now().Sub(ruleSet.SearchableAt(rec))
