@@ -10,9 +10,9 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/workertest"
 )
 
 // handleAll passes all visible messages to HandleBatch. If a goroutine leaks, the synctest bubble fails the test.

@@ -16,8 +16,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/provider"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/workertest"
 )
 
 // A statusError mimics a grpc-go status error. The tests in tests/clients use the real type.

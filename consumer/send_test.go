@@ -15,10 +15,10 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/workertest"
 )
 
 func TestOutboxMessageIsSentAfterCompletionAndBeforeAck(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/dedupetest"
 )
 
 func TestConfigDefaults(t *testing.T) {

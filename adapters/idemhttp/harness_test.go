@@ -5,8 +5,8 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/idemhttp"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/idemhttptest"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/idemhttptest"
 )
 
 type (

@@ -15,9 +15,9 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/idemhttp"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/idemhttptest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
-	"github.com/claimonce/claimonce/testkit/idemhttptest"
 )
 
 func TestKeyHeaderParsing(t *testing.T) {

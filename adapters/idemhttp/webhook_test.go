@@ -16,10 +16,10 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/idemhttp"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
+	"github.com/claimonce/claimonce/internal/testkit/idemhttptest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
-	"github.com/claimonce/claimonce/testkit/dedupetest"
-	"github.com/claimonce/claimonce/testkit/idemhttptest"
 )
 
 func signed(r *http.Request, _ []byte) error {

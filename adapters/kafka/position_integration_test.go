@@ -10,8 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 func TestServerTransactionsLeaveNoLag(t *testing.T) {

@@ -17,8 +17,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 // addresses returns the test brokers listed in the given environment variable. See tests/tools/kafka.

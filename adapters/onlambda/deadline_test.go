@@ -16,10 +16,10 @@ import (
 	"github.com/claimonce/claimonce/adapters/onlambda"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 func TestInvocationDeadlineDoesNotCauseUnknownOutcomes(t *testing.T) {

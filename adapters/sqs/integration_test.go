@@ -20,10 +20,10 @@ import (
 	"github.com/claimonce/claimonce/adapters/adaptertest"
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/accounttest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
-	"github.com/claimonce/claimonce/testkit/accounttest"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 // serverVisibility is the shortest visibility timeout that the source accepts. It is kept short because the tests wait

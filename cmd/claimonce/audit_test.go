@@ -13,10 +13,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/ops/audit"
-	"github.com/claimonce/claimonce/testkit/testdiff"
 )
 
 func (h *harness) simulateAWS(request *http.Request) (*http.Response, error) {

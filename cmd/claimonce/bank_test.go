@@ -17,8 +17,8 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 // A bank is a fixture with a fake payment provider and a worker that pays each refund in a single consumer.Call. The

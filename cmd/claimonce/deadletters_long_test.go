@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 // This benchmark is written as a test because only tests can use fake time, which does not account for CPU time.

@@ -5,7 +5,7 @@ package main
 import (
 	"testing"
 
-	"github.com/claimonce/claimonce/testkit/pgtest"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 )
 
 func TestPostgresEraseLeavesNoCopy(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe/results"
-	"github.com/claimonce/claimonce/testkit/dedupetest"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 )
 
 func TestExportWithResultsHasSearchableOutboxMessages(t *testing.T) {

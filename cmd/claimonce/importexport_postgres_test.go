@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/claimonce/claimonce/testkit/pgtest"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 )
 
 func TestPostgresImportsItsOwnExportAndHandsOverToDynamoDB(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 	"testing/iotest"
 	"unicode/utf16"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 func inUTF16(order binary.AppendByteOrder, text string) string {

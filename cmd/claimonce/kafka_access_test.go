@@ -14,8 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/queueflags"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue/deadletter"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 // A securedCluster is a fake Kafka cluster with SASL and ACLs enabled. It starts with one dead letter and a user, ann,

@@ -12,9 +12,9 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/localstack/awstest"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 // bash stops a loop only if the signal itself ended the command. That must hold even if the signal arrives too late to

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 )
 
 // These tests give the dead-letter queue the same unusual setting as its source queue, as many Terraform modules do.

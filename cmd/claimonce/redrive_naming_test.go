@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/testkit/consoletest"
 )
 
 // loseRecords dead-letters a refund for each key, and returns the flags that select a table without their records.

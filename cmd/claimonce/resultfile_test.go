@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 const resolveWithResult = "resolve k -o refund -t acme --skip-steps --reason paid --yes --result - "

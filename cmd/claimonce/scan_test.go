@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
+	"github.com/claimonce/claimonce/internal/testkit/largetable"
 	"github.com/claimonce/claimonce/localstack/awstest"
-	"github.com/claimonce/claimonce/testkit/basetest"
-	"github.com/claimonce/claimonce/testkit/dedupetest"
-	"github.com/claimonce/claimonce/testkit/largetable"
 )
 
 func TestPurgePreviewsAndDeletesOnlyExpiredRecords(t *testing.T) {

@@ -3,8 +3,8 @@ package outbox_test
 import (
 	"errors"
 
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/dedupetest"
 )
 
 type (

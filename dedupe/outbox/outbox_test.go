@@ -16,9 +16,9 @@ import (
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/dedupetest"
 )
 
 // Messages are sent in order after the completion is stored. They are then marked as sent, so a duplicate delivery does

@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/provider"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/httpretryguard"
-	"github.com/claimonce/claimonce/testkit/dedupetest"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 )
 
 // These tests check that a step's outcome depends only on the response to its own request, not on the response to a

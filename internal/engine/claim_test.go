@@ -11,8 +11,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe/fingerprint"
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/dedupetest"
 )
 
 const bodyB = `{"amount":900}`

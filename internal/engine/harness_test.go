@@ -1,6 +1,6 @@
 package engine_test
 
-import "github.com/claimonce/claimonce/testkit/dedupetest"
+import "github.com/claimonce/claimonce/internal/testkit/dedupetest"
 
 type (
 	fault       = dedupetest.WriteFault

@@ -10,9 +10,9 @@ import (
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/dedupetest"
 )
 
 // The reconciler recognizes its own writes when it retries them after a lost response.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/testkit/fakebank"
+	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 )
 
 const day = 24 * time.Hour

@@ -11,8 +11,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/dedupetest"
 )
 
 // step runs a step whose function returns the error end. It returns the step's downstream key, or "" if the function

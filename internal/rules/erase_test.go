@@ -8,8 +8,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/testdiff"
 )
 
 const person = "Erika Mustermann"

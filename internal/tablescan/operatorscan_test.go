@@ -14,8 +14,8 @@ import (
 
 	"github.com/claimonce/claimonce/internal/backoff"
 	"github.com/claimonce/claimonce/internal/tablescan"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 // sizedTable is a fake table of a given size whose records are spread evenly over any number of segments.

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/triage"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 func TestLimitCapsTheProgressTotalOnlyIfNothingIsFilteredOut(t *testing.T) {

@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 // sqsReceipt is the receipt of an SQS dead letter.

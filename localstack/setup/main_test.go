@@ -12,8 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 const closedPort = "http://127.0.0.1:1"

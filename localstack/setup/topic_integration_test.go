@@ -13,7 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sns/types"
 
 	"github.com/claimonce/claimonce/adapters/sqs"
-	"github.com/claimonce/claimonce/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 // A message published to the new topic must reach the SQS source with its idempotency key, with or without raw message

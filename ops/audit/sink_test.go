@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/ops/audit"
-	"github.com/claimonce/claimonce/testkit/testdiff"
 )
 
 // tornWriter is a writer whose first Write fails after five bytes. Later writes succeed.

@@ -15,8 +15,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/ops/audit"
-	"github.com/claimonce/claimonce/testkit/testdiff"
 )
 
 // completion returns the transition that the client reports when an operation completes.

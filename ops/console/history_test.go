@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 )
 
 func TestOperationPageShowsEarlierErrorsWithoutDetailsInTheAuditTrail(t *testing.T) {

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/consoletest"
 )
 
 const (

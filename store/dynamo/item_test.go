@@ -16,10 +16,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/claimonce/claimonce/internal/aws/ddbinspect"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 	"github.com/claimonce/claimonce/store/internal/fieldtest"
-	"github.com/claimonce/claimonce/testkit/testdiff"
 )
 
 func mustEncode(tb testing.TB, rec store.Record) dynamo.Item {

@@ -9,9 +9,9 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/store/dynamo"
 	"github.com/claimonce/claimonce/store/internal/fieldtest"
-	"github.com/claimonce/claimonce/testkit/testdiff"
 )
 
 // Two releases run side by side during a rolling deploy. Items of schema 1 must therefore always be readable, and their

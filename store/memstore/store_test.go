@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 	"github.com/claimonce/claimonce/store/storetest"
-	"github.com/claimonce/claimonce/testkit/testdiff"
 )
 
 func TestStoreConformance(t *testing.T) {

@@ -13,11 +13,11 @@ import (
 	"github.com/claimonce/claimonce/adapters/idemhttp"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
+	"github.com/claimonce/claimonce/internal/testkit/idemhttptest"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store/postgres"
 	"github.com/claimonce/claimonce/store/postgres/internal/pooltest"
-	"github.com/claimonce/claimonce/testkit/dedupetest"
-	"github.com/claimonce/claimonce/testkit/idemhttptest"
-	"github.com/claimonce/claimonce/testkit/pgtest"
 )
 
 func newMigratedPool(t *testing.T) *pgxpool.Pool {

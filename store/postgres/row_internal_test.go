@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/internal/fieldtest"
-	"github.com/claimonce/claimonce/testkit/testdiff"
 )
 
 // Future versions must stay compatible with rows written by v0.1: they must derive the same row IDs, decode the

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/postgres"
-	"github.com/claimonce/claimonce/testkit/pgtest"
 )
 
 func TestStoreWarnsDailyOnlyIfNothingDeletesExpiredRecords(t *testing.T) {

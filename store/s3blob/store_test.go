@@ -19,10 +19,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/s3blob"
 	"github.com/claimonce/claimonce/store/storetest"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 // fakeBucket is an in-memory S3 bucket. If faults are queued, the next one handles the request instead of the bucket.

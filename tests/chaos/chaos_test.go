@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/testkit/dedupetest"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 )
 
 func TestVerdictWaitsForAnUnknownOutcomeInAnyShard(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 	"github.com/claimonce/claimonce/store/postgres"
-	"github.com/claimonce/claimonce/testkit/fakebank"
 )
 
 // With -postgres, each refund and charge books its payment in a ledger, in the transaction that completes the

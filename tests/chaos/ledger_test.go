@@ -3,7 +3,7 @@ package main
 import (
 	"testing"
 
-	"github.com/claimonce/claimonce/testkit/fakebank"
+	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 )
 
 func TestRunFailsUnlessEachRefundAndChargeIsBookedOnce(t *testing.T) {

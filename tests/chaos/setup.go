@@ -7,7 +7,7 @@ import (
 	"runtime"
 	"strings"
 
-	"github.com/claimonce/claimonce/testkit/fakebank"
+	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 )
 
 // describeSetup returns a Markdown list of what the run tested. The script that builds this program and starts the

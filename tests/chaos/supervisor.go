@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/backoff"
-	"github.com/claimonce/claimonce/testkit/subprocess"
+	"github.com/claimonce/claimonce/internal/testkit/subprocess"
 )
 
 // A workerSupervisor starts the worker processes, disrupts them, and replaces those that exit.

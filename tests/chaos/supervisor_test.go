@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/claimonce/claimonce/testkit/subprocess"
+	"github.com/claimonce/claimonce/internal/testkit/subprocess"
 )
 
 func TestSupervisorReportsCrashes(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/fakebank"
 )
 
 var (

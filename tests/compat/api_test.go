@@ -143,7 +143,7 @@ func publicPackages(t *testing.T) map[string]publicPackage {
 		case err != nil || path == ".":
 			return err
 		case d.IsDir() && (d.Name()[0] == '.' ||
-			slices.Contains([]string{"cmd", "examples", "internal", "testkit", "tests", "testdata"}, d.Name())):
+			slices.Contains([]string{"cmd", "examples", "internal", "tests", "testdata"}, d.Name())):
 			return fs.SkipDir
 		case !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go"):
 			return nil

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/claimonce/claimonce/testkit/basetest"
-	"github.com/claimonce/claimonce/testkit/testdiff"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 )
 
 const configurationPage = "../../docs/configuration.md"

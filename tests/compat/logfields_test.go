@@ -19,7 +19,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/claimonce/claimonce/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 // A log store that infers a schema, such as Elasticsearch, can reject a line in which a known field has another type.

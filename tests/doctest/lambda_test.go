@@ -10,8 +10,8 @@ import (
 	"github.com/claimonce/claimonce/adapters/memqueue"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/store/memstore"
-	"github.com/claimonce/claimonce/testkit/workertest"
 )
 
 // This file tests the handlers that docs/lambda.md warns against, using a timeout to simulate the end of an invocation.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/claimonce/claimonce/testkit/pgtest"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 )
 
 // The payout example is meant to be copied, so its tests cannot import the internal package pgtest. Instead, this test

@@ -11,8 +11,8 @@ import (
 	"github.com/claimonce/claimonce/adapters/memqueue"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 	"github.com/claimonce/claimonce/store/memstore"
-	"github.com/claimonce/claimonce/testkit/fakebank"
 )
 
 func TestLookupPaysOnceWhenProviderNeverResponds(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/dedupetest"
 )
 
 // crashScenario is a set of operations whose worker is killed at one of three points: before the payment (ids starting

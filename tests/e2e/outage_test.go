@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/testkit/basetest"
-	"github.com/claimonce/claimonce/testkit/workertest"
 )
 
 func TestOutageKeepsFIFOGroupsInOrder(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/localstack/awstest"
-	"github.com/claimonce/claimonce/testkit/workertest"
 )
 
 // blackholeClient is an HTTP client that simulates a network partition. Requests made while out is true hang until they

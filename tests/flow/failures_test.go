@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
-	"github.com/claimonce/claimonce/testkit/dedupetest"
 )
 
 // Each call to a dead host times out after about 8 s, so 16 workers make two first attempts per second.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/testkit/workertest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 )
 
 // A job is the body of a message, and N is its idempotency key. Kind determines how the provider responds, and is also

@@ -18,7 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
-	"github.com/claimonce/claimonce/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 const password = "test-password"

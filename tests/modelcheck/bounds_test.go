@@ -3,8 +3,8 @@ package modelcheck_test
 import (
 	"testing"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/basetest"
 	"github.com/claimonce/claimonce/tests/modelcheck"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/basetest"
 	"github.com/claimonce/claimonce/tests/modelcheck"
 )
 

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/basetest"
 	"github.com/claimonce/claimonce/tests/modelcheck"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/testkit/workertest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 )
 
 var errReset = errors.New("connection reset")

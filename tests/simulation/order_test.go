@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/claimonce/claimonce/testkit/fakebank"
+	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 )
 
 // An order is the payment request that a message carries.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/testkit/workertest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 )
 
 // A workerFault affects a single process, while the others can still reach the provider and the store.

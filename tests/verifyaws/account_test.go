@@ -22,8 +22,8 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 const (

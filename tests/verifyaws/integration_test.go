@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/testkit/basetest"
-	"github.com/claimonce/claimonce/testkit/subprocess"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/subprocess"
 )
 
 // unrelatedNames are the names of queues and tables that exist before the run.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/claimonce/claimonce/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 // mutant describes a simulated server bug and lists the checks that must detect it.

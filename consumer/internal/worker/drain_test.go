@@ -13,11 +13,11 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/basetest"
-	"github.com/claimonce/claimonce/testkit/dedupetest"
-	"github.com/claimonce/claimonce/testkit/workertest"
 )
 
 func TestDrainLetsHandlersFinish(t *testing.T) {

@@ -13,9 +13,9 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
-	"github.com/claimonce/claimonce/testkit/workertest"
 )
 
 // When a message fails, the later messages in its group are requeued and run after its retry. Other groups are not

@@ -11,9 +11,9 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/workertest"
 )
 
 // With a 30-second visibility timeout and handlers that take ten minutes, neither running nor waiting messages are

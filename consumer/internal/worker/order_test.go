@@ -11,11 +11,11 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/ratelimit"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/basetest"
-	"github.com/claimonce/claimonce/testkit/workertest"
 )
 
 // lateSource is a source that simulates a slow connection by delaying the first batch that starts with the given

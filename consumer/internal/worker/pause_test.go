@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/testkit/workertest"
 )
 
 func TestPauseStopsReceivingAndLetsHandlersFinish(t *testing.T) {

@@ -19,8 +19,8 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/internal/worker"
 	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 var seeds = flag.Uint64("seeds", 6, "number of random seeds to run the chaos test with")

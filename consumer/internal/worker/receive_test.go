@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/basetest"
-	"github.com/claimonce/claimonce/testkit/workertest"
 )
 
 // If Receive keeps failing immediately, the worker backs off instead of spinning, limits its logging, reports the error

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/ops/admin/sqsadmin"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 func TestRedriverChecksWhichAccountADeadLetterCameFrom(t *testing.T) {

@@ -12,13 +12,13 @@ import (
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 
 	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/internal/testkit/accounttest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 	"github.com/claimonce/claimonce/ops/admin/sqsadmin"
 	"github.com/claimonce/claimonce/ops/audit/dynamoaudit"
 	"github.com/claimonce/claimonce/store/dynamo"
-	"github.com/claimonce/claimonce/testkit/accounttest"
-	"github.com/claimonce/claimonce/testkit/basetest"
-	"github.com/claimonce/claimonce/testkit/consoletest"
-	"github.com/claimonce/claimonce/testkit/testsetup"
 )
 
 // emulatorConfig returns the settings for the emulator whose URL is in the given environment variable.

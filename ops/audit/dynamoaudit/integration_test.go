@@ -18,9 +18,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/audittest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/audit/dynamoaudit"
-	"github.com/claimonce/claimonce/testkit/audittest"
 )
 
 // externalServer provides access to a third-party DynamoDB server: a client for direct calls, and the options to pass

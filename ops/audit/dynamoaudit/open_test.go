@@ -12,11 +12,11 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/audittest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/audit/dynamoaudit"
-	"github.com/claimonce/claimonce/testkit/audittest"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 func serve(t *testing.T, h http.Handler) string {

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/audittest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/ops/audit/dynamoaudit"
-	"github.com/claimonce/claimonce/testkit/audittest"
 )
 
 // validKeys returns the audit table's correct key schema as alternating attribute names and types.

@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/testkit/subprocess"
+	"github.com/claimonce/claimonce/internal/testkit/subprocess"
 	"github.com/claimonce/claimonce/tests/bench/server"
 	"github.com/claimonce/claimonce/tests/bench/task"
 )

@@ -8,7 +8,7 @@ import (
 	"io"
 	"syscall"
 
-	"github.com/claimonce/claimonce/testkit/subprocess"
+	"github.com/claimonce/claimonce/internal/testkit/subprocess"
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 

@@ -10,7 +10,7 @@ import (
 	"os/exec"
 	"time"
 
-	"github.com/claimonce/claimonce/testkit/subprocess"
+	"github.com/claimonce/claimonce/internal/testkit/subprocess"
 	"github.com/claimonce/claimonce/tests/bench/contest"
 	"github.com/claimonce/claimonce/tests/bench/server"
 )

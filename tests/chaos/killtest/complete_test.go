@@ -3,7 +3,7 @@ package killtest_test
 import (
 	"testing"
 
-	"github.com/claimonce/claimonce/testkit/fakebank"
+	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 	"github.com/claimonce/claimonce/tests/internal/killpoint"
 )
 

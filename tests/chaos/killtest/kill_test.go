@@ -18,9 +18,9 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/testkit/fakebank"
+	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/fakebank"
-	"github.com/claimonce/claimonce/testkit/testsetup"
 )
 
 // parallelism is the number of test cases that run in parallel. It can be high because they spend most of their time

@@ -32,10 +32,10 @@ import (
 
 	"github.com/claimonce/claimonce/internal/aws/sqsconfig"
 	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
-	"github.com/claimonce/claimonce/testkit/fakebank"
 )
 
 // timeout is the function timeout in seconds. It is also used as the visibility timeout, the minimum that AWS allows.

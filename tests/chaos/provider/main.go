@@ -19,7 +19,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/claimonce/claimonce/testkit/fakebank"
+	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 )
 
 func main() {

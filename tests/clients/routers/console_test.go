@@ -9,7 +9,7 @@ import (
 	"github.com/gin-gonic/gin"
 	"github.com/go-chi/chi/v5"
 
-	"github.com/claimonce/claimonce/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 )
 
 const prefix = "/admin/claimonce"

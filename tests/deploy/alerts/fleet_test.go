@@ -10,7 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
 // splitTopic switches a Kafka harness to a topic with two partitions, so that a second worker gets its own.

@@ -17,9 +17,9 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/testkit/sharedtable"
+	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 	"github.com/claimonce/claimonce/localstack/awstest"
-	"github.com/claimonce/claimonce/testkit/sharedtable"
-	"github.com/claimonce/claimonce/testkit/testsetup"
 )
 
 func TestMain(m *testing.M) {

@@ -15,10 +15,10 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
-	"github.com/claimonce/claimonce/testkit/testsetup"
 )
 
 // The handler writes one item inside its transaction and, by mistake, another outside it. All runs use the same tables

@@ -11,8 +11,8 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/onlambda"
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/testkit/basetest"
-	"github.com/claimonce/claimonce/testkit/emftest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/emftest"
 )
 
 // stdout guards os.Stdout, which onlambda.SQS captures as the destination for its metrics.

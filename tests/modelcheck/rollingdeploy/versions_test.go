@@ -3,7 +3,7 @@ package rollingdeploy_test
 import (
 	"testing"
 
-	"github.com/claimonce/claimonce/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/tests/modelcheck/rollingdeploy"
 )
 

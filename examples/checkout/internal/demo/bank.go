@@ -6,7 +6,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/examples/checkout/shop"
-	"github.com/claimonce/claimonce/testkit/fakebank"
+	"github.com/claimonce/claimonce/internal/testkit/fakebank"
 )
 
 // bankClient implements shop.Provider.

@@ -18,7 +18,7 @@ import (
 	"net/http"
 	"os"
 
-	"github.com/claimonce/claimonce/testkit/testsetup"
+	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 )
 
 // Main is the main function of all four processes.

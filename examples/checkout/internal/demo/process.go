@@ -21,8 +21,8 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/examples/checkout/shop"
-	"github.com/claimonce/claimonce/testkit/fakebank"
-	"github.com/claimonce/claimonce/testkit/testsetup"
+	"github.com/claimonce/claimonce/internal/testkit/fakebank"
+	"github.com/claimonce/claimonce/internal/testkit/testsetup"
 )
 
 var errCrashed = errors.New("exited unexpectedly")

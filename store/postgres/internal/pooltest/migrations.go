@@ -12,8 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 	"github.com/claimonce/claimonce/store"
-	"github.com/claimonce/claimonce/testkit/pgtest"
 )
 
 // A MigrationSuite tests the migrations of one table. The postgres and pgaudit packages each run it with their own SQL

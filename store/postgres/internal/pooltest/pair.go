@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/claimonce/claimonce/internal/backoff"
-	"github.com/claimonce/claimonce/testkit/pgtest"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 )
 
 // pairScript starts both servers, prints their directory, and stops them when its standard input closes.

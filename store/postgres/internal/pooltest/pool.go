@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/claimonce/claimonce/testkit/pgtest"
+	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 )
 
 // Pool returns a pool on a new, empty schema.

@@ -16,8 +16,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
-	"github.com/claimonce/claimonce/testkit/basetest"
 	"github.com/claimonce/claimonce/tests/internal/alarmtest"
 )
 

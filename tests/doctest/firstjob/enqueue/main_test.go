@@ -8,8 +8,8 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/localtest"
-	"github.com/claimonce/claimonce/testkit/basetest"
 )
 
 func TestJobThatIsEnqueuedTwiceRunsOnce(t *testing.T) {

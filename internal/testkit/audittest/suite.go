@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store/memstore"
-	"github.com/claimonce/claimonce/testkit/testdiff"
 )
 
 // A TableUnderTest is an audit table, which stores each operation's history for operators. Every backend must pass this

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/claimonce/claimonce/testkit/iamtest"
+	"github.com/claimonce/claimonce/internal/testkit/iamtest"
 )
 
 // exemptCalls lists the calls that are deliberately absent from every policy. Table setup requires more privileges than
@@ -22,7 +22,7 @@ func TestEveryAWSCallInSourceIsAllowedByAPolicy(t *testing.T) {
 	if *rewrite {
 		t.Skip("the policies are being regenerated")
 	}
-	page, err := os.ReadFile("../../docs/deploying.md")
+	page, err := os.ReadFile("../../../docs/deploying.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +41,7 @@ func TestEveryAWSCallInSourceIsAllowedByAPolicy(t *testing.T) {
 	}
 	calls, found := regexp.MustCompile(`\bclient\.([A-Z]\w+)\(ctx, `), 0
 	for folder, service := range map[string]string{"store/dynamo": "dynamodb:", "adapters/sqs": "sqs:"} {
-		files, err := filepath.Glob(filepath.Join("../..", folder, "*.go"))
+		files, err := filepath.Glob(filepath.Join("../../..", folder, "*.go"))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
-	"github.com/claimonce/claimonce/testkit/iamtest"
-	"github.com/claimonce/claimonce/testkit/testdiff"
+	"github.com/claimonce/claimonce/internal/testkit/iamtest"
+	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 )
 
 // A tableFile holds the contents of table_settings.json, from which Terraform creates the table.
@@ -86,7 +86,7 @@ var variable = regexp.MustCompile(`(?s)variable "(\w+)" \{(.*?)\n\}`)
 // Terraform reports undeclared variables, but not variables that are unused or lack a description.
 func TestVariablesAreUsedAndDescribed(t *testing.T) {
 	t.Parallel()
-	module := os.DirFS("../../ops/deploy/terraform")
+	module := os.DirFS("../../../ops/deploy/terraform")
 	files, err := fs.Glob(module, "*.tf")
 	if err != nil {
 		t.Fatal(err)

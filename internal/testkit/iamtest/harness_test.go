@@ -10,9 +10,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 
+	"github.com/claimonce/claimonce/internal/testkit/iamtest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store/dynamo"
-	"github.com/claimonce/claimonce/testkit/iamtest"
 )
 
 var rewrite = flag.Bool("rewrite", false, "regenerate the IAM policies in ops/deploy/terraform")
