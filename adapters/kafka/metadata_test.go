@@ -170,6 +170,9 @@ func TestWindowMustExceedTopicRetention(t *testing.T) {
 		},
 		"unlimited": {map[string]string{"retention.ms": "-1"}, 0, "messages can be redelivered indefinitely"},
 		"compacted": {map[string]string{"cleanup.policy": "compact"}, 0, "messages can be redelivered indefinitely"},
+		"unlimited segment": {
+			map[string]string{"segment.ms": "9223372036854775807"}, 0, "an unlimited retention.ms or segment.ms",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -105,6 +105,21 @@ func TestEveryCommandRefusesAHugeFile(t *testing.T) {
 	})
 }
 
+func TestHugeKeyListOrStatementIsRefusedWithAdviceToSplitIt(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "zeros")
+	basetest.Must(t, os.WriteFile(path, nil, 0o600))
+	basetest.Must(t, os.Truncate(path, 3<<30))
+	withCLI(t, func(t *testing.T, h *harness) {
+		for line, want := range map[string]string{
+			"import -o refund --reason why ":                       "run the command for each part",
+			"compare -o refund --from 1999-01-01 --to 1999-01-02 ": "pass them all to one command",
+		} {
+			_, _, stderr := h.run(line + path)
+			wantTexts(t, stderr, want)
+		}
+	})
+}
+
 func TestImportReadsAKeyListInUTF16(t *testing.T) {
 	for _, text := range []string{"größe\r\n", "tenant\tkey\r\nacme\tgröße\r\n"} {
 		withCLI(t, func(_ *testing.T, h *harness) {

@@ -54,6 +54,9 @@ func wantRedirected(t *testing.T, r engine.RunResult) {
 	if r.State == paid || !r.Record.HasUnknownOutcome() || r.Record.Reason != httpretryguard.ErrRedirected.Error() {
 		t.Errorf("got %v (%s), want an unknown outcome with the full ErrRedirected text", r.State, r.Record.Reason)
 	}
+	if !strings.Contains(r.Record.Reason, "plain HTTP after HTTPS") {
+		t.Errorf("got %q, want advice for a request that only looks like a redirect", r.Record.Reason)
+	}
 }
 
 func TestSuccessAfterRedirectIsNotProofOfPayment(t *testing.T) {
