@@ -39,7 +39,8 @@ func (t *deliveryTask) recheckBefore(settlement queue.Settlement, f facts) queue
 		}
 		return t.waitForAttempt(true)
 	}
-	if f.outcome == engine.MessageOutcomeUnknown && t.route.hasLookups {
+	// A postponed message is saving its last receives, and a recheck during the second lookup would use one of them.
+	if f.outcome == engine.MessageOutcomeUnknown && t.route.hasLookups && settlement.Disposition == queue.Nacked {
 		return t.waitForFirstLookup(settlement, f)
 	}
 	return settlement
