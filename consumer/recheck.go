@@ -76,9 +76,9 @@ func (t *deliveryTask) waitForAttempt(isRunning bool) queue.Settlement {
 	return wait.settlement
 }
 
-// waitForFirstLookup keeps a message in the worker while its first lookup is running, for at most the margin that its
+// waitForFirstLookup keeps a message in the worker once its first lookup is due, for at most the margin that its
 // redelivery delay omitted: see policy.canOmitLookupMargin. The next run claims the key again, which has no effect on
-// an unknown outcome.
+// an unknown outcome. A long margin also covers the second lookup.
 func (t *deliveryTask) waitForFirstLookup(settlement queue.Settlement, f facts) queue.Settlement {
 	rec, ruleSet := f.record, t.route.engine.Rules()
 	sinceDue := t.route.engine.Now().Sub(ruleSet.SearchableAt(rec))
@@ -86,9 +86,9 @@ func (t *deliveryTask) waitForFirstLookup(settlement queue.Settlement, f facts) 
 	marginEnd := retrypolicy.MaxDelayUntilLookup(dueAfter)
 	left := marginEnd - f.waited
 	inMargin := sinceDue >= -ruleSet.MaxClockSkew && left > 0
-	awaitsFirstLookup := rec.AwaitsLookup() && rec.Reconcile.Attempts <= 1 && !rules.IsHeld(rec)
+	awaitsLookup := rec.AwaitsLookup() && !rules.IsHeld(rec)
 	timesOut := marginEnd >= t.route.cfg.UnknownTimeout // A recheck could dead-letter the message.
-	if !inMargin || !awaitsFirstLookup || timesOut || !t.CanRecheck() {
+	if !inMargin || !awaitsLookup || timesOut || !t.CanRecheck() {
 		return settlement
 	}
 	delay := retrypolicy.LookupMargin(dueAfter)

@@ -339,6 +339,32 @@ func TestShutdownDuringRecheckKeepsTheWaitForTheNextLookup(t *testing.T) {
 	})
 }
 
+// The margin of a long maxLatency covers the second lookup too. The payment needs all eight receives.
+func TestRecheckDuringSecondLookupCostsNoReceive(t *testing.T) {
+	t.Parallel()
+	const maxLatency, receives = 10 * time.Minute, 8
+	inCase(t, "seven lost responses and a failed lookup, 8 receives", harnessConfig{
+		maxReceives: receives, visibility: 60,
+	}, func(w *harness) {
+		w.loseResponses(receives-1, maxLatency, 0, false)
+		lookups := 0
+		recovery := reconcile.Lookup(maxLatency, func(context.Context, reconcile.Query) (string, bool, error) {
+			if w.locked(func() { lookups++ }); w.count(&lookups) == 1 {
+				return "", false, errTimeout
+			}
+			if w.count(&lookups) == 2 {
+				time.Sleep(25 * time.Second)
+			}
+			return "", false, nil
+		})
+		w.startObserved(1, consumer.Config{Recovery: recovery})
+		w.add(1, 0, "")
+		time.Sleep(3 * time.Hour)
+		w.atMost("dead letters", float64(w.deadLetters()), 0)
+		w.atLeast("completed", float64(w.completed()), 1)
+	})
+}
+
 // Each lookup takes a second, so most of these messages return before theirs has started.
 func TestQueuedLookupsCostNoReceives(t *testing.T) {
 	t.Parallel()
