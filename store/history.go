@@ -14,4 +14,6 @@ type HistoryEntry struct {
 	Operator  string `stored:"operator"` // who made the decision, if the entry is an operator's
 	Text      string `stored:"text"`     // the attempt's error or the operator's reason
 	Omitted   int    `stored:"omitted"`  // how many entries were dropped between the previous entry and this one
+	// Until is the earliest time of the resend, if the entry begins a wait for the provider's search.
+	Until time.Time `stored:"until"`
 }

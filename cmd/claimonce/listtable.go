@@ -118,7 +118,7 @@ func (a *app) attentionReason(rec store.Record) string {
 		reason = "" // The stored reason is about an earlier attempt.
 	}
 	if cause == triage.CauseHeld {
-		reason = "needs nobody; the provider's search may be lagging"
+		reason = a.client.DescribeHold(rec)
 	}
 	return sanitizeAndTruncate(reason, width)
 }

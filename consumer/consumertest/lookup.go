@@ -29,7 +29,11 @@ func (w *crashableWorker) runLookup(ctx context.Context, rec store.Record) (foun
 		w.outcome.Err = cmp.Or(e.Err, w.outcome.Err)
 	}
 	operation := rec.Key.Operation
-	r, err := reconcile.New(w.consumer.Dedupe(), operation, recoveryOf(operation, w.cfg), cfg)
+	recovery := recoveryOf(operation, w.cfg)
+	if engine.RecoveryPolicyOf(recovery).Lookups != nil { // Tests skip every wait, so one lookup settles the outcome.
+		recovery = recovery.WithMaxSearchLag(0)
+	}
+	r, err := reconcile.New(w.consumer.Dedupe(), operation, recovery, cfg)
 	if err == nil {
 		err = backdateRecord(ctx, w.Store, rec, engine.HooksOf(r).NextLookupAt(rec))
 	}

@@ -26,6 +26,7 @@ const (
 	HistoryNotFound        = "lookup_not_found"
 	HistoryLookupFailed    = "lookup_failed"
 	HistoryHeld            = "held"
+	HistorySearchMayLag    = "search_may_lag"
 	HistorySameKey         = "retry_with_same_key"
 	HistoryResolved        = "resolved"
 	HistoryRetryAllowed    = "retry_allowed"
@@ -65,9 +66,7 @@ func NoteHistory(before *store.Record, ev Event, d Decision, now time.Time, reda
 	case ReleaseClaim:
 		h.noteRelease(e, redact(e.Reason))
 	case Hold:
-		if !IsHeld(before) {
-			h.add(store.HistoryEntry{Event: HistoryHeld, Step: interruptedStepName(before)})
-		}
+		h.noteHold()
 	case Resolve:
 		h.noteResolution(e)
 	case OperatorOverride:
@@ -137,6 +136,18 @@ func (h historyWriter) endsLookupWithoutResult(ev Event) bool {
 	resolution, _ := ev.(Resolve)
 	hold, _ := ev.(Hold)
 	return resolution.Token != token && hold.Token != token
+}
+
+// noteHold notes the start of a hold, and a change of its cause, but not a renewal.
+func (h historyWriter) noteHold() {
+	if IsHeld(h.before) && AwaitsSearchLag(h.before) == AwaitsSearchLag(h.next) {
+		return
+	}
+	entry := store.HistoryEntry{Event: HistoryHeld, Step: interruptedStepName(h.before)}
+	if AwaitsSearchLag(h.next) {
+		entry.Event, entry.Until = HistorySearchMayLag, h.next.Reconcile.Until
+	}
+	h.add(entry)
 }
 
 // noteRefusal notes that a claim found it unsafe to start the next attempt, for example after a deploy.

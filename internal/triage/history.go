@@ -67,7 +67,9 @@ func describeHistoryEntry(e store.HistoryEntry) string {
 		rules.HistoryNotFound:     "a lookup did not find " + subject + ", so it could run again",
 		rules.HistoryLookupFailed: "the previous lookup gave no answer; the worker's log has the cause",
 		rules.HistoryHeld:         "the retry was held, because other calls had failed too and the search may lag",
-		rules.HistorySameKey:      subject + " could run again with the same downstream key",
+		rules.HistorySearchMayLag: "a lookup did not find " + subject + ", but the search may lag, so its resend had " +
+			"to wait until " + formatTime(e.Until),
+		rules.HistorySameKey: subject + " could run again with the same downstream key",
 
 		rules.HistoryResolved:        operator + " recorded that " + tookEffect,
 		rules.HistoryRetryAllowed:    operator + " allowed a retry",

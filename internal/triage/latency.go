@@ -74,7 +74,7 @@ func (c *Client) fitAdviceToSearchTime(a *OperatorAdvice, rec store.Record) {
 		return
 	}
 	if rules.IsHeld(&rec) && !c.isTooEarlyToSearch(rec) {
-		a.addText(heldWarning)
+		a.addText(heldWarning(rec, c.engine().Now()))
 		return
 	}
 	a.addText(c.DescribeSearchTime(rec))

@@ -189,7 +189,7 @@ func (c *Console) parsePageTemplates() (*template.Template, error) {
 		"state": planStateBadge, "step": stepBadge, "item": c.rowIDOf, "link": operationURL, "verb": actionLabel,
 		"since": time.Since, "until": time.Until, "took": formatElapsed, "spelled": humanizeCode,
 		"parts":   splitKeyForLineWrap,
-		"visible": escapeInvisible, "reason": engine.RedactDecodeError,
+		"visible": escapeInvisible, "reason": engine.RedactDecodeError, "held": c.client.DescribeHold,
 		"seconds": func(d time.Duration) int { return int(d.Seconds()) },
 	}).ParseFS(embeddedFiles, "pages/*.html")
 }

@@ -34,6 +34,9 @@ func (d *Delivery) IsTooOldToWait() bool {
 // HasDeadLetterQueue reports whether the source has a dead-letter queue to move the message to.
 func (d *Delivery) HasDeadLetterQueue() bool { return !d.w.noDeadLetterQueue.Load() }
 
+// HasRetryTopic reports whether a long delay moves the message to a retry topic, which lets its group continue.
+func (d *Delivery) HasRetryTopic() bool { return d.w.hasRetryTopic() }
+
 func (w *Worker) hasRetryTopic() bool { return w.caps.RetryTopicAfter > 0 }
 
 // FitToRetention shortens a nack's delay to fit the broker's retention period. If the message cannot wait any longer,

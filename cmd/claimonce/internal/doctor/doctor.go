@@ -83,6 +83,7 @@ func (c *checker) run(ctx context.Context) {
 	if c.Worker.Queue == "" {
 		c.checkKafka(ctx)
 	}
+	c.checkRetentionCoversSearchLag(source.Describe().Retention)
 	c.checkClockSkew(engine.FromClient(cons.Dedupe()).Rules().MaxClockSkew)
 	c.checkStore(ctx, cons.Dedupe())
 	if c.SampleMessages && c.Worker.Queue == "" {
