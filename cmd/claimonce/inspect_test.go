@@ -169,6 +169,8 @@ func recordInState(name string, key dedupe.Key) store.Record {
 		rec.Reconcile.Until = now.Add(time.Minute)
 	case "held after an outage":
 		rec.Reconcile = store.ReconcileLease{Owner: "hold", Until: now.Add(time.Minute)}
+	case "not found yet":
+		rec.Reconcile = store.ReconcileLease{Owner: "hold", Until: now.Add(time.Minute), SearchedAt: now}
 	case "messages not sent":
 		rec.Outbox.Count = 1
 	case "last step declined":

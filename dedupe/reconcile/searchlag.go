@@ -45,7 +45,7 @@ func (r *operationReconciler) maySearchOnRequest(rec store.Record) bool {
 }
 
 // shouldSkipSearch reports whether the reconciler is too far behind its plan for a search that cannot allow a retry.
-// After a large outage, such searches would otherwise delay first lookups and resends by hours.
+// After a large outage, such searches would otherwise delay the first lookup of every new unknown outcome.
 func (r *operationReconciler) shouldSkipSearch(rec store.Record, plan recheckPlan) bool {
 	isBehind := !plan.at.IsZero() && time.Since(plan.at) > r.engine.Pace().Minutes(1)
 	_, isWaiting := r.engine.UntilResend(&rec)

@@ -42,6 +42,13 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // A second Ctrl-C exits immediately.
 	cfg := config(bank{os.Getenv("BANK_URL")})
+	if text := os.Getenv("MAX_SEARCH_LAG"); text != "" { // The default is an hour. Ask your bank before you lower it.
+		lag, err := time.ParseDuration(text)
+		if err != nil {
+			log.Fatalf("MAX_SEARCH_LAG: %v", err)
+		}
+		cfg.Recovery = cfg.Recovery.WithMaxSearchLag(lag)
+	}
 	cfg.Observe = func(_ context.Context, e consumer.Event) { log.Printf("%s skipped=%t", e.Key.ID, e.Skipped) }
 	if err := consumer.Run(ctx, cfg); err != nil {
 		log.Fatal(err)

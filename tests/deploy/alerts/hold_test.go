@@ -46,3 +46,31 @@ func TestOutageWithHeldOutcomesPagesOnceAndNotForTheCatchUp(t *testing.T) {
 		})
 	}
 }
+
+func TestPaymentsThatOnlyWaitForTheSearchPageNobody(t *testing.T) {
+	t.Parallel()
+	for on, platform := range platforms {
+		t.Run(platform, func(t *testing.T) {
+			t.Parallel()
+			rec := record(t, on, scenario{
+				prepare: func(w *harness) { w.recovery = reconcile.Lookup(2*time.Minute, w.findPaid) },
+				each: func(w *harness) {
+					if w.minute == warmUp {
+						w.send(9, "acme", lostOnce)
+					}
+				},
+			}, row{}, 90)
+			if len(rec.alarms) > 0 {
+				t.Errorf("got alarms at minutes %v, want none", rec.alarms)
+			}
+			if on != onLambda && *promtool != "" {
+				evaluate(t, rec, object{
+					"expr": fmt.Sprintf(
+						`count_over_time(ALERTS{severity="page", alertstate="firing"}[%dm])`, rec.minutes),
+					"eval_time":   fmt.Sprint(rec.minutes, "m"),
+					"exp_samples": []object{},
+				})
+			}
+		})
+	}
+}

@@ -1,0 +1,92 @@
+package rules_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
+)
+
+func TestOnlyAnOrderedMessageCountsItsTimeInTheQueue(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		edit func(*store.Record)
+		lag  time.Duration
+		want int
+	}{
+		"unordered":          {func(*store.Record) {}, time.Hour, 63},
+		"no lag":             {func(*store.Record) {}, 0, 3},
+		"ordered":            {func(r *store.Record) { r.Recovery.QueuedFor = 40 * time.Minute }, time.Hour, 23},
+		"ordered, and older": {func(r *store.Record) { r.Recovery.QueuedFor = 2 * time.Hour }, time.Hour, 3},
+		"protected by a key": {func(r *store.Record) { r.Downstream.KeyExpiresAt = minute(600) }, time.Hour, 3},
+	} {
+		rec := unknownAtNoon(t)
+		c.edit(rec)
+		if got := rules.ResendAt(rec, minute(3), c.lag); !got.Equal(minute(c.want)) {
+			t.Errorf("%s: got %v, want minute %d", name, got, c.want)
+		}
+	}
+}
+
+func TestOnlyACompleteOutageProlongsTheWait(t *testing.T) {
+	t.Parallel()
+	type burst = rules.Burst
+	for name, c := range map[string]struct {
+		burst   burst
+		ordered bool
+		want    time.Time
+	}{
+		"the first call":          {burst: burst{Since: noon, Last: minute(90)}, want: minute(150)},
+		"a later call":            {burst: burst{Since: minute(-90), Last: minute(90)}, want: minute(153)},
+		"a success after its end": {burst: burst{Since: noon, Last: minute(90), Recent: controlAt(91)[0]}, want: minute(150)},
+		"a success before the call": {
+			burst: burst{Since: minute(-90), Last: minute(90), During: controlAt(-5)}, want: minute(153),
+		},
+
+		"no burst":               {},
+		"an earlier burst":       {burst: burst{Since: minute(-9), Last: minute(-2)}},
+		"one stalled retry":      {burst: burst{Since: minute(30), Last: minute(30)}},
+		"the search caught up":   {burst: burst{Since: noon, Last: minute(90), Cleared: minute(95)}},
+		"some calls succeed":     {burst: burst{Since: noon, Last: minute(90), During: controlAt(5)}},
+		"another bank succeeds":  {burst: burst{Since: noon, Last: minute(90), Recent: controlAt(80)[0]}},
+		"its group would suffer": {burst: burst{Since: noon, Last: minute(90)}, ordered: true},
+	} {
+		rec := unknownAtNoon(t)
+		if c.ordered {
+			rec.Recovery.QueuedFor = time.Millisecond
+		}
+		if got := c.burst.ResendAfterOutage(rec, time.Hour); !got.Equal(c.want) {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestSearchesThinOutDuringTheWait(t *testing.T) {
+	t.Parallel()
+	var got []int
+	for at := noon; len(got) < 8; got = append(got, int(at.Sub(noon).Minutes())) {
+		at = rules.NextSearchAt(noon, at, time.Hour, rules.Pace(time.Minute))
+	}
+	if want := []int{2, 4, 8, 16, 28, 40, 52, 64}; !slices.Equal(got, want) {
+		t.Errorf("got searches at minutes %v, want %v", got, want)
+	}
+}
+
+func TestOnlyOneReconcilerRenewsAWait(t *testing.T) {
+	t.Parallel()
+	held := mustWrite(t, unknownAtNoon(t), rules.Hold{ResendAt: minute(63)}, minute(3))
+	renewal := rules.Hold{ResendAt: minute(63), LastSearch: held.Reconcile.SearchedAt}
+	renewed := mustWrite(t, held, renewal, minute(5))
+	if !rules.AwaitsSearchLag(renewed) || !renewed.Reconcile.Until.Equal(minute(63)) {
+		t.Errorf("got %+v, want a wait that still ends at minute 63", renewed.Reconcile)
+	}
+	if (rules.Rules{}).Apply(renewed, renewal, minute(5)).Write {
+		t.Error("a second reconciler renewed the wait too, so both would search")
+	}
+	burst := rules.Hold{For: time.Minute, LastSearch: renewed.Reconcile.SearchedAt}
+	if rules.AwaitsSearchLag(mustWrite(t, renewed, burst, minute(64))) {
+		t.Error("a burst's hold looks like a deadline")
+	}
+}

@@ -1,0 +1,40 @@
+package triage_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/triage"
+)
+
+func TestWaitForTheSearchShowsItsDeadlineAndWhatARetrySkips(t *testing.T) {
+	t.Parallel()
+	withFixture(t, func(t *testing.T, b fixture) {
+		b.timeOutAtSlowBank("a")
+		time.Sleep(3 * time.Hour)
+		resendAt := time.Now().Add(time.Hour).UTC()
+		rec := must(engine.FromClient(b.Dedupe).ApplyEvent(t.Context(), b.load("a"), rules.Hold{ResendAt: resendAt}))
+		time.Sleep(18 * time.Minute)
+
+		advice, deadline := b.Advise(rec), resendAt.Format(time.RFC3339)
+		for what, text := range map[string]string{
+			"advice": fmt.Sprint(advice.Text), "summary": b.DescribeHold(rec),
+			"history": fmt.Sprint(triage.DescribeHistory(rec.History)),
+		} {
+			if !strings.Contains(text, deadline) || strings.Contains(text, "calls") {
+				t.Errorf("%s: got %q, want the deadline %s, and nothing about other calls", what, text, deadline)
+			}
+		}
+		if got := b.StatusText(rec); got != "unknown, not found yet" || advice.Cause.NeedsAttention() {
+			t.Errorf("got %q and cause %d, want a wait that needs no attention", got, advice.Cause)
+		}
+		plan := must(b.PlanDecision(rec, triage.Decision{Action: triage.ActionAllowRetry, By: ann}))
+		if !strings.Contains(plan.Warning, "42m0s") {
+			t.Errorf("got the warning %q, want it to say that 42 minutes are skipped", plan.Warning)
+		}
+	})
+}

@@ -1,0 +1,209 @@
+package outage_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/store/memstore"
+)
+
+// searchLag is the longest that the bank's search lags. It is short, so that an impatient caller makes few calls.
+const searchLag = 8 * time.Minute
+
+// A callFate is what happens to one request. The search shows a payment at once, or after exactly searchLag.
+type callFate struct{ pays, lags, crashes bool }
+
+// An incident is one way in which the story of a single payment can unfold. After its calls, the next one succeeds.
+type incident struct {
+	calls []callFate
+	// inBurst adds five other failures before each call, and vouched adds a success that the search shows at once.
+	inBurst, vouched bool
+	voids            bool
+	// An impatient caller retries every 15 seconds rather than after RetryAfter, and has no reconciler beside it.
+	impatient bool
+}
+
+// allIncidents returns every incident with up to the given number of failed calls.
+func allIncidents(maxCalls int) (all []incident) {
+	const fates, settings = 6, 16
+	for level := [][]callFate{nil}; len(level[0]) < maxCalls; {
+		var next [][]callFate
+		for _, calls := range level {
+			for n := range fates {
+				next = append(next, append(slices.Clip(calls), callFate{n/2 > 0, n/2 > 1, n%2 > 0}))
+			}
+		}
+		for _, calls := range next {
+			for n := range settings {
+				all = append(all, incident{calls, n&1 > 0, n&2 > 0, n&4 > 0, n&8 > 0})
+			}
+		}
+		level = next
+	}
+	return all
+}
+
+var errLost = errors.New("the connection was lost")
+
+// A mortalStore loses every write once its process has crashed.
+type mortalStore struct {
+	store.Store
+
+	crashed atomic.Bool
+}
+
+func (s *mortalStore) CompareAndSwap(
+	ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
+) (store.Record, error) {
+	if s.crashed.Load() {
+		return store.Record{}, errLost
+	}
+	return s.Store.CompareAndSwap(ctx, key, expect, next)
+}
+
+// A playback runs the real client and reconciler through an incident, at a bank that pays every request it gets.
+type playback struct {
+	incident
+
+	t        *testing.T
+	records  store.Store
+	recovery dedupe.Recovery
+	others   int
+
+	mu       sync.Mutex
+	shownAt  map[string]time.Time // by downstream key
+	payments int
+}
+
+func (p *playback) find(_ context.Context, q reconcile.Query) (id string, found bool, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	at, paid := p.shownAt[q.DownstreamKey]
+	return "id", paid && !time.Now().Before(at), nil
+}
+
+func (p *playback) client(records store.Store) *dedupe.Client {
+	client, err := dedupe.NewClient(records, dedupe.Config{ReconcileGroup: "api", Logger: slog.New(slog.DiscardHandler)})
+	basetest.Must(p.t, err)
+	return client
+}
+
+func (p *playback) do(
+	ctx context.Context, client *dedupe.Client, id string, call func(downstreamKey string) error,
+) dedupe.Reply[string] {
+	reply, _ := dedupe.Do(ctx, client, dedupe.Key{Operation: "pay", ID: id}, []byte("null"), p.recovery,
+		func(ctx context.Context, op *dedupe.Operation) (string, error) {
+			return dedupe.Step(ctx, op, "pay", func(_ context.Context, key string) (string, error) { return "id", call(key) })
+		})
+	return reply
+}
+
+func (p *playback) show(downstreamKey string, after time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.shownAt[downstreamKey] = time.Now().Add(after)
+}
+
+// sendOthers sends the other payments that accompany a call. The failed ones are completed by the next lookup.
+func (p *playback) sendOthers() {
+	client := p.client(p.records)
+	send := func(err error) {
+		p.others++
+		p.do(p.t.Context(), client, fmt.Sprint("other ", p.others), func(key string) error {
+			p.show(key, 0)
+			return err
+		})
+		time.Sleep(time.Millisecond)
+	}
+	for i := 0; p.inBurst && i < 5; i++ {
+		send(errLost)
+	}
+	if p.vouched {
+		time.Sleep(10 * time.Second) // A process shares its news this often.
+		send(nil)
+	}
+}
+
+// deliver calls Do in a new process.
+func (p *playback) deliver() dedupe.Reply[string] {
+	process := &mortalStore{Store: p.records}
+	ctx, exit := context.WithCancel(p.t.Context())
+	defer exit()
+	return p.do(ctx, p.client(process), "ours", func(key string) error {
+		fate, err := callFate{pays: true}, error(nil)
+		if len(p.calls) > 0 {
+			fate, p.calls, err = p.calls[0], p.calls[1:], errLost
+			p.sendOthers()
+		}
+		if fate.pays {
+			p.payments++
+			p.show(key, map[bool]time.Duration{true: searchLag}[fate.lags])
+		}
+		if fate.crashes {
+			process.crashed.Store(true)
+			exit()
+		}
+		return err
+	})
+}
+
+// play returns how many times the payment was made, or -1 if it never finished.
+func play(t *testing.T, in incident, maxSearchLag time.Duration) (payments int) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		p := &playback{incident: in, t: t, records: memstore.New(), shownAt: map[string]time.Time{}}
+		p.recovery = reconcile.Lookup(time.Second, p.find).WithMaxSearchLag(maxSearchLag)
+		if in.voids {
+			p.recovery = reconcile.Void(time.Second, p.find).WithMaxSearchLag(maxSearchLag)
+		}
+		if !in.impatient {
+			r, err := reconcile.New(p.client(p.records), "pay", p.recovery, reconcile.Config{ScanInterval: reconcile.NeverScan})
+			basetest.Must(t, err)
+			done := make(chan error)
+			go func() { done <- r.Run(t.Context()) }()
+			t.Cleanup(func() { <-done })
+		}
+		payments = -1
+		for deadline := time.Now().Add(6 * time.Hour); time.Now().Before(deadline); {
+			reply := p.deliver()
+			if reply.Action == dedupe.ActionAck {
+				payments = p.payments
+				return
+			}
+			time.Sleep(map[bool]time.Duration{false: reply.RetryAfter, true: 15 * time.Second}[in.impatient])
+		}
+	})
+	return payments
+}
+
+func TestNothingIsPaidTwiceIfTheSearchLagsNoLongerThanStated(t *testing.T) {
+	t.Parallel()
+	incidents := allIncidents(basetest.UsualOrExhaustive(1, 3))
+	for _, in := range incidents {
+		if got := play(t, in, searchLag); got != 1 {
+			t.Fatalf("got %d payments, want 1: %+v", got, in)
+		}
+	}
+	t.Logf("played %d incidents", len(incidents))
+}
+
+func TestModelCatchesAnUnderstatedLag(t *testing.T) {
+	t.Parallel()
+	for _, stated := range []time.Duration{0, searchLag - 2*time.Minute} {
+		if !slices.ContainsFunc(allIncidents(1), func(in incident) bool { return play(t, in, stated) > 1 }) {
+			t.Errorf("got no double payment with a MaxSearchLag of %v", stated)
+		}
+	}
+}
