@@ -5,7 +5,9 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+	"net/http"
 	"net/http/httptrace"
+	"net/http/httputil"
 	"testing"
 
 	"github.com/claimonce/claimonce/internal/httpretryguard"
@@ -212,13 +214,13 @@ func TestExpiredLeaseDoesNotBlockRequestsAfterStepEnds(t *testing.T) {
 }
 
 // net/http sends no Referer when it follows a redirect from https to http.
-func TestBodilessPlaintextRequestAfterTLSCountsAsRedirect(t *testing.T) {
+func TestBodilessPlaintextRequestAfterTLSCountsAsRedirectOnlyForTheSameHostname(t *testing.T) {
 	t.Parallel()
 	type request struct {
 		host          string
 		secure, posts bool
 	}
-	payment, page := request{"bank.test", true, true}, request{"status.test", false, false}
+	payment, page := request{"bank.test", true, true}, request{"BANK.test:8080", false, false}
 	for name, c := range map[string]struct {
 		requests []request
 		want     bool
@@ -228,6 +230,7 @@ func TestBodilessPlaintextRequestAfterTLSCountsAsRedirect(t *testing.T) {
 		"a 307 that resends the body": {[]request{payment, {"bank.test", false, true}}, false},
 		"a read on https":             {[]request{payment, {"bank.test", true, false}}, false},
 		"no TLS at all":               {[]request{{"bank.test", false, true}, page}, false},
+		"a ping to another host":      {[]request{payment, {"monitor.test", false, false}}, false},
 		"a request for credentials":   {[]request{payment, {"169.254.169.254", false, false}}, false},
 	} {
 		ctx, guard := httpretryguard.WithGuard(t.Context(), &lease{}, false)
@@ -246,5 +249,21 @@ func TestBodilessPlaintextRequestAfterTLSCountsAsRedirect(t *testing.T) {
 		if got := guard.End().Redirected(); got != c.want {
 			t.Errorf("%s: got Redirected() = %t, want %t", name, got, c.want)
 		}
+	}
+}
+
+// A client that logs its requests writes each header twice, first to a dump.
+func TestDumpedPlaintextRequestToAnotherHostIsNotARedirect(t *testing.T) {
+	t.Parallel()
+	ctx, guard := httpretryguard.WithGuard(t.Context(), &lease{}, false)
+	httptrace.ContextClientTrace(ctx).GotConn(httptrace.GotConnInfo{Conn: tls.Client(&conn{}, nil)})
+	writeHeader(ctx, "bank.test")
+	ping, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://monitor.test", http.NoBody)
+	if _, err := httputil.DumpRequestOut(ping, false); err != nil {
+		t.Fatal(err)
+	}
+	send(ctx, "monitor.test")
+	if guard.End().Redirected() {
+		t.Error("got Redirected() = true, want false")
 	}
 }
