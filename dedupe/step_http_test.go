@@ -15,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/idemhttp"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/dedupe/provider"
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/engine"
@@ -76,6 +77,37 @@ func postAll(ctx context.Context, urls ...string) error {
 		_ = resp.Body.Close()
 	}
 	return nil
+}
+
+func TestOnlyARequestToASecondHostRaisesAnAlert(t *testing.T) {
+	t.Parallel()
+	bank, _ := newCountingServer(t)
+	books, bookings := newCountingServer(t)
+	for second, alerts := range map[string]bool{books: true, bank: false} {
+		var log bytes.Buffer
+		var incidents outcome.Incident
+		client := newClient(t, newMapStore(), dedupe.AtMostOnce(), dedupe.Config{
+			Logger:  slog.New(slog.NewTextHandler(&log, nil)),
+			Observe: func(_ context.Context, tr dedupe.Transition) { incidents |= tr.Incident },
+		})
+		run := inHandler(t, client, func(ctx context.Context, op *dedupe.Operation) error {
+			_, err := dedupe.Step(ctx, op, "pay", func(ctx context.Context, _ string) (string, error) {
+				return "id", postAll(ctx, bank, second)
+			})
+			return err
+		})
+		host, other := strings.TrimPrefix(bank, "http://"), strings.TrimPrefix(books, "http://")
+		line := "alert=ClaimonceOperationsFailing cause=second_host step=pay host=" + host + " blocked_host=" + other
+		if strings.Contains(log.String(), line) != alerts || (incidents&outcome.IncidentSecondHost != 0) != alerts {
+			t.Errorf("got the incidents %q and the log %q, want alert=%t", incidents, &log, alerts)
+		}
+		if reason := run.Record.Reason; strings.Contains(reason, other+" after one to "+host) != alerts {
+			t.Errorf("got the reason %q, want both hosts in it: %t", reason, alerts)
+		}
+		if run.State != store.StateUnknown || bookings.Load() != 0 {
+			t.Errorf("got %v and %d bookings, want unknown and none", run.State, bookings.Load())
+		}
+	}
 }
 
 func TestExtraRequestsInAStepAreLogged(t *testing.T) {

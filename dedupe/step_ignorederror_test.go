@@ -24,6 +24,9 @@ func TestIgnoringTheLastStepsErrorNeedsAnOperator(t *testing.T) {
 		if _, err := w.deliver(handler); err == nil || !strings.Contains(err.Error(), "the step pay, whose error") {
 			t.Errorf("got %v, want an error that names the step", err)
 		}
+		if log := w.log.String(); !strings.Contains(log, "ignored_err=maintenance") {
+			t.Errorf("got the log %q, want the error that the handler ignored", log)
+		}
 		_, _ = w.deliver(handler)
 		if rec := w.record(); rec.State != store.StateUnknown || !rec.SuccessRejected || credits != 1 {
 			t.Errorf("got %v, SuccessRejected=%t and %d credits, want unknown, true and 1",

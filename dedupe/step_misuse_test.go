@@ -81,7 +81,8 @@ func TestRenamedOrMovedStepIsRejected(t *testing.T) {
 				_, _ = w.deliver(w.steps("reserve", "pay"))
 				w.finish(ignoringErrors(w, strings.Fields(c.steps)...))
 				w.wantRequests("reserve pay")
-				if rec := w.record(); !strings.Contains(rec.Reason, "change it back") && w.policy.Name != "AtMostOnce" {
+				const advice = "change it back, because a call that is now outside a step repeats on every retry"
+				if rec := w.record(); !strings.Contains(rec.Reason, advice) && w.policy.Name != "AtMostOnce" {
 					t.Errorf("got reason %q, want advice to revert the handler", rec.Reason)
 				}
 				w.finish(w.steps("reserve", "pay"))

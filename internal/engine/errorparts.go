@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"fmt"
 	"net"
 	"reflect"
 	"slices"
@@ -58,4 +59,28 @@ func hidesInterruptedAttempt(err error) bool {
 	}
 	return interrupted > 0 && interrupted < len(parts) && listsFailures(err) ||
 		slices.ContainsFunc(parts, hidesInterruptedAttempt)
+}
+
+// explainIgnoredWrapper adds the reason and the fix to err if a plain error that was joined to it, such as a sentinel
+// or the error of a deferred Rollback, has canceled a wrapper. Otherwise a decline would be retried silently.
+func explainIgnoredWrapper(err error) error {
+	if !isPlainError(err) || mayHaveReachedProvider(err) || !joinsWrapperWithPlainError(err) {
+		return err
+	}
+	const advice = "a joined plain error cancels Permanent and other wrappers, because it may hide a payment; " +
+		`if it cannot, add it with fmt.Errorf("%w: %w"), not errors.Join`
+	return fmt.Errorf("%s: %w", advice, err)
+}
+
+func joinsWrapperWithPlainError(err error) bool {
+	switch err.(type) { //nolint:errorlint // as in classifyErrorTree
+	case *Error, *inDoubtError:
+		return false
+	}
+	parts := wrappedErrors(err)
+	isWrapped := func(part error) bool { return !isPlainError(part) }
+	if len(parts) > 1 && listsFailures(err) && isPlainError(err) && slices.ContainsFunc(parts, isWrapped) {
+		return true
+	}
+	return slices.ContainsFunc(parts, joinsWrapperWithPlainError)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"testing"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -73,4 +74,35 @@ func stateAfterStepError(t *testing.T, stepErr error) store.State {
 			_, err := step(ctx, op, "charge", stepErr)
 			return err
 		}).State
+}
+
+func TestErrorSaysWhyAJoinedWrapperWasIgnored(t *testing.T) {
+	t.Parallel()
+	declined, txDone := dedupe.Permanent(errors.New("declined")), errors.New("the transaction is done")
+	for name, c := range map[string]struct {
+		err       error
+		explained bool
+	}{
+		"a joined sentinel":     {fmt.Errorf("pay: %w", errors.Join(declined, txDone)), true},
+		"the fix":               {fmt.Errorf("%w: %w", txDone, declined), false},
+		"no wrapper":            {errors.Join(errors.New("502"), txDone), false},
+		"a timeout is in doubt": {errors.Join(declined, txDone, context.DeadlineExceeded), false},
+	} {
+		for where, handler := range map[string]func(context.Context, *dedupe.Operation) error{
+			"handler": func(context.Context, *dedupe.Operation) error { return c.err },
+			"step": func(ctx context.Context, op *dedupe.Operation) error {
+				pay := func(context.Context, string) (string, error) { return "", c.err }
+				_, err := dedupe.Step(ctx, op, "pay", pay)
+				return err
+			},
+		} {
+			run := inHandler(t, newClient(t, newMapStore(), dedupe.AtMostOnce(), dedupe.Config{}), handler)
+			if got := strings.Count(run.Record.Reason, "not errors.Join") == 1; got != c.explained {
+				t.Errorf("%s in a %s: got %q, want explained=%t", name, where, run.Record.Reason, c.explained)
+			}
+			if failed := run.State == store.StateFailed; failed != (name == "the fix") {
+				t.Errorf("%s in a %s: got the state %v", name, where, run.State)
+			}
+		}
+	}
 }

@@ -71,6 +71,10 @@ func TestSecondRequestIsBlockedUnlessOneFetchesCloudCredentials(t *testing.T) {
 		{"sts.cn-north-1.amazonaws.com.cn", "bank.test", true},
 		{"sts.eu-west-1.api.aws", "bank.test", true},
 		{"sts.eusc-de-east-1.amazonaws.eu", "bank.test", true},
+		{"portal.sso.eu-west-1.amazonaws.com", "bank.test", true},
+		{"oidc.eu-west-1.amazonaws.com", "portal.sso-fips.us-east-1.amazonaws.com", true},
+		{"oidc.bank.test", "bank.test", false},
+		{"oidc.s3.amazonaws.com", "bank.test", false},
 		{"169.254.169.254", "169.254.169.254", true},
 		{"[fd00:ec2::23]", "[fd00:ec2::23]", true},
 	} {
@@ -81,6 +85,29 @@ func TestSecondRequestIsBlockedUnlessOneFetchesCloudCredentials(t *testing.T) {
 		if left := send(ctx, c.second); left != c.leaves || guard.Counts().Blocked == c.leaves {
 			t.Errorf("%q after %q: got sent=%t and %+v, want sent=%t",
 				c.second, c.first, left, guard.Counts(), c.leaves)
+		}
+	}
+}
+
+func TestContainerCredentialsHostIsExemptOnlyOnItsOwnPort(t *testing.T) {
+	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.1:9911/role")
+	for host, exempt := range map[string]bool{"127.0.0.1:9911": true, "127.0.0.1:8080": false, "": false} {
+		ctx, _ := httpretryguard.WithGuard(t.Context(), &lease{}, true)
+		if send(ctx, host); send(ctx, "bank.test") != exempt {
+			t.Errorf("after a request to %q: got sent=%t, want %t", host, !exempt, exempt)
+		}
+	}
+}
+
+func TestGuardNamesBothHostsOnlyIfTheyDiffer(t *testing.T) {
+	t.Parallel()
+	for addr, want := range map[string]string{"books.test:443": "books.test", "BANK.test:443": ""} {
+		ctx, guard := httpretryguard.WithGuard(t.Context(), &lease{}, true)
+		send(ctx, "169.254.169.254")
+		send(ctx, "bank.test")
+		httptrace.ContextClientTrace(ctx).GetConn(addr)
+		if got := guard.End(); !got.Blocked || got.Host != "bank.test" || got.SecondHost != want {
+			t.Errorf("%s: got %+v, want it blocked with the hosts bank.test and %q", addr, got, want)
 		}
 	}
 }
