@@ -40,7 +40,10 @@ func refundRowWorker(pool *pgxpool.Pool, bank Bank) consumer.Config {
 		}
 		return postgres.Tx(ctx, op, func(tx pgx.Tx) (string, error) {
 			_, err := tx.Exec(ctx, `UPDATE refunds SET state = 'paid' WHERE id = $1`, op.Key().ID)
-			return id, err
+			if err != nil {
+				return "", dedupe.NotCommitted(err) // The SQL is rolled back, and the retry skips the step.
+			}
+			return id, nil
 		})
 	})
 	return cfg
@@ -103,6 +106,24 @@ func TestRefundAndItsRowAgreeUnderEachRecovery(t *testing.T) {
 		paidRows := pgtest.QueryValue[int](t, pool, `SELECT count(*) FROM refunds WHERE state = 'paid'`)
 		r.wantOnce(t, status, len(bank.keys), paidRows)
 	})
+}
+
+func TestFailedUpdateAfterThePaymentIsRetriedUnderAtMostOnce(t *testing.T) {
+	t.Parallel()
+	pool := newWallet(t).pool
+	// A rollback does not reset a sequence, so only the first update breaks the constraint.
+	pgtest.MustExec(t, pool, `CREATE TABLE refunds AS SELECT 'r-1' AS id, 'open' AS state; CREATE SEQUENCE updates;
+		ALTER TABLE refunds ADD CHECK (nextval('updates') > 1) NOT VALID`)
+	bank, w := &keylessBank{}, consumertest.New(t)
+	cfg := refundRowWorker(pool, bank)
+	cfg.Recovery = dedupe.AtMostOnce()
+	w.UseConfiguredStore = true
+	status := w.Run(cfg, consumertest.Message("r-1", Refund{Cents: 4200}))
+	state := pgtest.QueryValue[string](t, pool, `SELECT state FROM refunds`)
+	if status != consumertest.Completed || state != "paid" || len(bank.paid) != 1 {
+		t.Errorf("got %s and a row that is %s after %d payments, want completed and paid after one",
+			status, state, len(bank.paid))
+	}
 }
 
 func TestDeclineIsRecordedInRefundRow(t *testing.T) {
