@@ -54,7 +54,12 @@ type delivery struct {
 // If one of these ids changes, a duplicate that arrives after an upgrade runs again, or is rejected as key reuse.
 func TestDerivedIDsMatchVersion01(t *testing.T) {
 	t.Parallel()
-	for _, d := range slices.Concat(read[[]delivery](t, "deliveries.json"), read[[]delivery](t, "dead-letters.json")) {
+	wantPinnedIDs(t, slices.Concat(read[[]delivery](t, "deliveries.json"), read[[]delivery](t, "dead-letters.json")))
+}
+
+func wantPinnedIDs(t *testing.T, deliveries []delivery) {
+	t.Helper()
+	for _, d := range deliveries {
 		t.Run(d.Name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, d.deliver)
