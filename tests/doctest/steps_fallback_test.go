@@ -45,7 +45,6 @@ func TestFallbackPaysAtOnlyOneBankAfterEveryCrash(t *testing.T) {
 			if paid := len(first.keys) + len(second.keys); paid > 1 || status == consumertest.Completed && paid != 1 {
 				t.Errorf("%s: got %s after %d payments, want one", name, status, paid)
 			}
-			t.Log(name, status)
 		})
 	}
 }
