@@ -5,7 +5,9 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+	"net/http"
 	"net/http/httptrace"
+	"net/http/httputil"
 	"testing"
 
 	"github.com/claimonce/claimonce/internal/httpretryguard"
@@ -69,6 +71,10 @@ func TestSecondRequestIsBlockedUnlessOneFetchesCloudCredentials(t *testing.T) {
 		{"sts.cn-north-1.amazonaws.com.cn", "bank.test", true},
 		{"sts.eu-west-1.api.aws", "bank.test", true},
 		{"sts.eusc-de-east-1.amazonaws.eu", "bank.test", true},
+		{"portal.sso.eu-west-1.amazonaws.com", "bank.test", true},
+		{"oidc.eu-west-1.amazonaws.com", "portal.sso-fips.us-east-1.amazonaws.com", true},
+		{"oidc.bank.test", "bank.test", false},
+		{"oidc.s3.amazonaws.com", "bank.test", false},
 		{"169.254.169.254", "169.254.169.254", true},
 		{"[fd00:ec2::23]", "[fd00:ec2::23]", true},
 	} {
@@ -79,6 +85,29 @@ func TestSecondRequestIsBlockedUnlessOneFetchesCloudCredentials(t *testing.T) {
 		if left := send(ctx, c.second); left != c.leaves || guard.Counts().Blocked == c.leaves {
 			t.Errorf("%q after %q: got sent=%t and %+v, want sent=%t",
 				c.second, c.first, left, guard.Counts(), c.leaves)
+		}
+	}
+}
+
+func TestContainerCredentialsHostIsExemptOnlyOnItsOwnPort(t *testing.T) {
+	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.1:9911/role")
+	for host, exempt := range map[string]bool{"127.0.0.1:9911": true, "127.0.0.1:8080": false, "": false} {
+		ctx, _ := httpretryguard.WithGuard(t.Context(), &lease{}, true)
+		if send(ctx, host); send(ctx, "bank.test") != exempt {
+			t.Errorf("after a request to %q: got sent=%t, want %t", host, !exempt, exempt)
+		}
+	}
+}
+
+func TestGuardNamesBothHostsOnlyIfTheyDiffer(t *testing.T) {
+	t.Parallel()
+	for addr, want := range map[string]string{"books.test:443": "books.test", "BANK.test:443": ""} {
+		ctx, guard := httpretryguard.WithGuard(t.Context(), &lease{}, true)
+		send(ctx, "169.254.169.254")
+		send(ctx, "bank.test")
+		httptrace.ContextClientTrace(ctx).GetConn(addr)
+		if got := guard.End(); !got.Blocked || got.Host != "bank.test" || got.SecondHost != want {
+			t.Errorf("%s: got %+v, want it blocked with the hosts bank.test and %q", addr, got, want)
 		}
 	}
 }
@@ -212,13 +241,13 @@ func TestExpiredLeaseDoesNotBlockRequestsAfterStepEnds(t *testing.T) {
 }
 
 // net/http sends no Referer when it follows a redirect from https to http.
-func TestBodilessPlaintextRequestAfterTLSCountsAsRedirect(t *testing.T) {
+func TestBodilessPlaintextRequestAfterTLSCountsAsRedirectOnlyForTheSameHostname(t *testing.T) {
 	t.Parallel()
 	type request struct {
 		host          string
 		secure, posts bool
 	}
-	payment, page := request{"bank.test", true, true}, request{"status.test", false, false}
+	payment, page := request{"bank.test", true, true}, request{"BANK.test:8080", false, false}
 	for name, c := range map[string]struct {
 		requests []request
 		want     bool
@@ -228,6 +257,7 @@ func TestBodilessPlaintextRequestAfterTLSCountsAsRedirect(t *testing.T) {
 		"a 307 that resends the body": {[]request{payment, {"bank.test", false, true}}, false},
 		"a read on https":             {[]request{payment, {"bank.test", true, false}}, false},
 		"no TLS at all":               {[]request{{"bank.test", false, true}, page}, false},
+		"a ping to another host":      {[]request{payment, {"monitor.test", false, false}}, false},
 		"a request for credentials":   {[]request{payment, {"169.254.169.254", false, false}}, false},
 	} {
 		ctx, guard := httpretryguard.WithGuard(t.Context(), &lease{}, false)
@@ -246,5 +276,21 @@ func TestBodilessPlaintextRequestAfterTLSCountsAsRedirect(t *testing.T) {
 		if got := guard.End().Redirected(); got != c.want {
 			t.Errorf("%s: got Redirected() = %t, want %t", name, got, c.want)
 		}
+	}
+}
+
+// A client that logs its requests writes each header twice, first to a dump.
+func TestDumpedPlaintextRequestToAnotherHostIsNotARedirect(t *testing.T) {
+	t.Parallel()
+	ctx, guard := httpretryguard.WithGuard(t.Context(), &lease{}, false)
+	httptrace.ContextClientTrace(ctx).GotConn(httptrace.GotConnInfo{Conn: tls.Client(&conn{}, nil)})
+	writeHeader(ctx, "bank.test")
+	ping, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://monitor.test", http.NoBody)
+	if _, err := httputil.DumpRequestOut(ping, false); err != nil {
+		t.Fatal(err)
+	}
+	send(ctx, "monitor.test")
+	if guard.End().Redirected() {
+		t.Error("got Redirected() = true, want false")
 	}
 }
