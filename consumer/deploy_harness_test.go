@@ -265,5 +265,5 @@ func lookupAll(b *fakeBank) dedupe.Recovery {
 	for _, step := range []string{"refund", "book", "check", "pay"} {
 		all = append(all, reconcile.Step(step, b.lookup))
 	}
-	return reconcile.Lookup(time.Minute, all...)
+	return reconcile.Lookup(time.Minute, all...).WithMaxSearchLag(0)
 }

@@ -58,9 +58,10 @@ func TestOutageWithALaggingSearchPaysEachRefundOnce(t *testing.T) {
 				downAt, log := time.Now().Add(time.Minute), &logBuffer{}
 				bank := &laggingBank{downAt: downAt, upAt: downAt.Add(c.outage), payments: map[string]int{}}
 				_, stop := s.start(consumer.Config{
-					Handler: consumer.Call(bank.pay), Recovery: reconcile.Lookup(2*time.Minute, bank.find),
-					Source: source,
-					Logger: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelError})),
+					Handler: consumer.Call(bank.pay), Source: source,
+					// Without a MaxSearchLag, only the hold after a burst prevents a second payment.
+					Recovery: reconcile.Lookup(2*time.Minute, bank.find).WithMaxSearchLag(0),
+					Logger:   slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelError})),
 				})
 				for i := range refunds {
 					source.Send(workertest.NewMessage(strconv.Itoa(i), `{}`))

@@ -21,7 +21,7 @@ func TestRetryAfterEndsWhenTheLookupIsDue(t *testing.T) {
 		}
 		recovery := reconcile.Lookup(2*time.Minute, func(context.Context, reconcile.Query) (string, bool, error) {
 			return "", false, nil
-		})
+		}).WithMaxSearchLag(0)
 		attempts := 0
 		loseResponse := func() time.Duration {
 			reply, _ := dedupe.Do(t.Context(), client, key, body100, recovery,

@@ -87,7 +87,8 @@ func newHarness(t *testing.T, recovery string) *harness {
 	w.recovery = map[string]dedupe.Recovery{
 		"AtLeastOnce": dedupe.AtLeastOnce(), "SameKey": dedupe.SameKey(24 * time.Hour),
 		"AtMostOnce": dedupe.AtMostOnce(),
-		"Lookup":     reconcile.Lookup(time.Minute, lookups...), "Void": reconcile.Void(time.Minute, lookups...),
+		"Lookup":     reconcile.Lookup(time.Minute, lookups...).WithMaxSearchLag(0),
+		"Void":       reconcile.Void(time.Minute, lookups...).WithMaxSearchLag(0),
 	}[recovery]
 	cfg := w.sender.DedupeConfig()
 	cfg.MaxAttempts = 4

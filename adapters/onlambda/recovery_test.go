@@ -129,6 +129,7 @@ func TestRedeliveryTriggersLookupAfterMaxLatency(t *testing.T) {
 			h.allowReceives("100") // Close to maxReceiveCount, the retry delay would be longer.
 			began, resolved := time.Now(), 0
 			h.change = func(c *consumer.Config) {
+				c.Recovery = c.Recovery.WithMaxSearchLag(0)
 				c.Reconciler.Observe = func(context.Context, reconcile.Event) { resolved++ }
 			}
 			h.send("a")

@@ -47,12 +47,13 @@ var (
 	withoutLookups = dedupetest.RecoveryWithoutLookups()
 )
 
+// lookupRecovery and void have no MaxSearchLag, so "not found" counts at once unless there has been a burst.
 func lookupRecovery(find reconcile.LookupFunc) dedupe.Recovery {
-	return reconcile.Lookup(maxLatency, find)
+	return reconcile.Lookup(maxLatency, find).WithMaxSearchLag(0)
 }
 
 func void(find reconcile.LookupFunc) dedupe.Recovery {
-	return reconcile.Void(maxLatency, find)
+	return reconcile.Void(maxLatency, find).WithMaxSearchLag(0)
 }
 
 var errBankDown = errors.New("the bank does not respond")

@@ -286,7 +286,7 @@ func TestBlockedSenderDoesNotBlockLookups(t *testing.T) {
 func TestLookupIfDueSkipsEarlyCallsAndOtherOperations(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		by := reconcile.Lookup(maxLatency, reconcile.Step(step, newBank().lookup))
+		by := reconcile.Lookup(maxLatency, reconcile.Step(step, newBank().lookup)).WithMaxSearchLag(0)
 		client := newClient(t, memstore.New(), by)
 		makeUnknown(t, client, 1)
 		lookups := func(operation string) bool {

@@ -45,7 +45,7 @@ func refundWorkerConfig() consumer.Config {
 	cfg := consumer.Config{Operation: "refund", Store: dynamo.Table(os.Getenv("TABLE")), Handler: consumer.Call(pay)}
 	cfg.Source = sqs.Queue(os.Getenv("QUEUE_URL"), sqs.Config{VisibilityTimeout: 3 * time.Second})
 	cfg.Dedupe.Lease, cfg.Dedupe.MaxClockSkew = 3*time.Second, 2*time.Second
-	cfg.Recovery = reconcile.Lookup(time.Second, find) // only if your worker uses a lookup
+	cfg.Recovery = reconcile.Lookup(time.Second, find).WithMaxSearchLag(0) // only if your worker uses a lookup
 	return cfg
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -69,15 +70,17 @@ func TestJSONFieldNamesMatchStoredTags(t *testing.T) {
 
 func TestEveryStoredNameIsPinned(t *testing.T) {
 	t.Parallel()
-	pinned := map[string]any{}
-	for _, dir := range []string{"additions", "v0.1"} { // The second overwrites the members that both have.
-		data, err := os.ReadFile("../../tests/compat/" + dir + "/postgres.json")
-		if err != nil || json.Unmarshal(data, &pinned) != nil {
-			t.Fatalf("failed to load the record in %s: %v", dir, err)
+	var pinned []any
+	for _, file := range []string{"v0.1/postgres", "additions/postgres", "additions/postgres-search-lag"} {
+		var record any
+		data, err := os.ReadFile("../../tests/compat/" + file + ".json")
+		if err != nil || json.Unmarshal(data, &record) != nil {
+			t.Fatalf("failed to load the record in %s: %v", file, err)
 		}
+		pinned = append(pinned, record)
 	}
 	for path := range fieldtest.RecordPerField(t) {
-		if !hasMember(pinned, path) {
+		if !slices.ContainsFunc(pinned, func(record any) bool { return hasMember(record, path) }) {
 			t.Errorf("no pinned record sets %s: restore the tag, or pin a new field for the next version", path)
 		}
 	}

@@ -70,6 +70,8 @@ func setLongDurations(ctx context.Context, d time.Duration) map[string]error {
 		"dedupe/reconcile.Lookup":  under(reconcile.Lookup(d, find)),
 		"dedupe/reconcile.Void":    under(reconcile.Void(d, find)),
 		"dedupe/reconcile.SameKey": under(reconcile.Lookup(time.Minute, reconcile.SameKey("pay", d))),
+
+		"dedupe.Recovery.WithMaxSearchLag": under(reconcile.Lookup(time.Minute, find).WithMaxSearchLag(d)),
 		"dedupe/reconcile.Config.ScanInterval": newWorkerWith(func(c *consumer.Config) {
 			c.Reconciler.ScanInterval = d
 		}),

@@ -136,11 +136,11 @@ func (b *bank) perform(id, key string) error {
 }
 
 func (b *bank) lookup(maxLatency time.Duration) dedupe.Recovery {
-	return reconcile.Lookup(maxLatency, b.stepLookups(false)...)
+	return reconcile.Lookup(maxLatency, b.stepLookups(false)...).WithMaxSearchLag(0)
 }
 
 func (b *bank) voids(maxLatency time.Duration) dedupe.Recovery {
-	return reconcile.Void(maxLatency, b.stepLookups(true)...)
+	return reconcile.Void(maxLatency, b.stepLookups(true)...).WithMaxSearchLag(0)
 }
 
 // stepLookups returns lookups for the "charge" step and for the implicit step of a consumer.Call handler.

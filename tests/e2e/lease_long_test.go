@@ -45,7 +45,8 @@ type stallScenario struct {
 
 func (s *stallScenario) recovery() dedupe.Recovery {
 	if find := s.bank.lookupFunc(true); s.wakes.another {
-		return reconcile.Void(maxLatency, reconcile.Step(charge, find), reconcile.Step("another", find))
+		recovery := reconcile.Void(maxLatency, reconcile.Step(charge, find), reconcile.Step("another", find))
+		return recovery.WithMaxSearchLag(0)
 	}
 	return s.bank.voids(maxLatency)
 }

@@ -233,7 +233,7 @@ func (h *harness) loseResponses(n int, maxLatency, takes time.Duration, found bo
 			return "", false, nil
 		}
 		return "done", true, nil
-	})
+	}).WithMaxSearchLag(0)
 }
 
 // lookupDueAfter is the time from a claim to its lookup: the lease, maxLatency and the allowed clock skew.
@@ -356,7 +356,7 @@ func TestRecheckDuringSecondLookupCostsNoReceive(t *testing.T) {
 				time.Sleep(25 * time.Second)
 			}
 			return "", false, nil
-		})
+		}).WithMaxSearchLag(0)
 		w.startObserved(1, consumer.Config{Recovery: recovery})
 		w.add(1, 0, "")
 		time.Sleep(3 * time.Hour)

@@ -123,10 +123,11 @@ func (o *ProviderWithOutage) PaidAndFailedCounts() (paid, unavailable int) {
 const LongStopTimeout = time.Minute
 
 // UseLookup configures find as the lookup function for the step in [SingleStepHandler]. The worker calls it 30 seconds
-// after the lease ends.
+// after the lease ends, and believes "not found" at once.
 func (h *Harness) UseLookup(find reconcile.LookupFunc) {
-	h.Config.Recovery = reconcile.Lookup(10*time.Second, reconcile.Step("pay", find)) // MaxClockSkew adds 20 s.
-	dedupetest.EngineTimeoutsOf(&h.Config.Dedupe).ScanSegments = 2                    // The table is small.
+	const maxLatency = 10 * time.Second // MaxClockSkew adds 20 s.
+	h.Config.Recovery = reconcile.Lookup(maxLatency, reconcile.Step("pay", find)).WithMaxSearchLag(0)
+	dedupetest.EngineTimeoutsOf(&h.Config.Dedupe).ScanSegments = 2 // The table is small.
 }
 
 // FixedLookup returns a lookup function that always returns the same result.

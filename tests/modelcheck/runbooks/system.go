@@ -79,8 +79,8 @@ func (m *model) recovery() dedupe.Recovery {
 	}
 	return [...]dedupe.Recovery{
 		SameKey:    dedupe.SameKey(keyRetention),
-		Lookup:     reconcile.Lookup(m.maxLatency(), lookups...),
-		Void:       reconcile.Void(m.maxLatency(), lookups...),
+		Lookup:     reconcile.Lookup(m.maxLatency(), lookups...).WithMaxSearchLag(0),
+		Void:       reconcile.Void(m.maxLatency(), lookups...).WithMaxSearchLag(0),
 		AtMostOnce: dedupe.AtMostOnce(),
 	}[m.scenario.Recovery]
 }

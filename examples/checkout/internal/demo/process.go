@@ -169,6 +169,7 @@ func runChild(ctx context.Context, settings string) error {
 // runWorker runs the worker with its timeouts shortened from minutes to seconds.
 func runWorker(ctx context.Context, cfg consumer.Config, logger *slog.Logger, guess bool) error {
 	cfg.Logger = logger
+	cfg.Recovery = cfg.Recovery.WithMaxSearchLag(0) // Unlike a real provider's search, the fake one never lags.
 	if guess {
 		cfg.Recovery = dedupe.SameKey(dedupe.Forever) // This is wrong, because the provider ignores idempotency keys.
 	}
