@@ -50,7 +50,7 @@ func (b *bank) useLookup(failures ...error) {
 			return "", false, err
 		}
 		return "re_1", slices.Contains(b.keys, q.DownstreamKey), nil
-	})
+	}).WithMaxSearchLag(0)
 }
 
 // payWithinAnHour lets the worker pay order-1, which gets the given responses, and checks that it paid once.

@@ -241,7 +241,8 @@ func TestVoidFunctionIsNeverCalledForAControl(t *testing.T) {
 
 func TestProcessActsOnItsOwnBurstIfItCannotShareIt(t *testing.T) {
 	t.Parallel()
-	withOutage(t, lookupRecovery, func(o *outage) {
+	withDefaultLag := func(find reconcile.LookupFunc) dedupe.Recovery { return reconcile.Lookup(maxLatency, find) }
+	withOutage(t, withDefaultLag, func(o *outage) {
 		o.records.denied.Store(true)
 		o.frozen.Store(true)
 		o.fail()

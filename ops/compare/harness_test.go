@@ -64,7 +64,8 @@ func withFixture(t *testing.T, scenario func(d *fixture)) {
 		d := &fixture{t: t, scope: compare.Scope{Operation: "refund"}}
 		now := time.Now()
 		d.Statement = compare.Statement{Scope: d.scope, From: now.AddDate(0, 0, -1), To: now.AddDate(0, 0, 1)}
-		d.recovery = reconcile.Lookup(time.Minute, reconcile.Step("pay", d.find), reconcile.Step("hold", d.find))
+		pay, hold := reconcile.Step("pay", d.find), reconcile.Step("hold", d.find)
+		d.recovery = reconcile.Lookup(time.Minute, pay, hold).WithMaxSearchLag(0)
 		d.use(memstore.New())
 		time.Sleep(time.Hour)
 		scenario(d)

@@ -86,7 +86,8 @@ func TestRequestPaysTwiceOnlyIfItOutlivesItsStep(t *testing.T) {
 				})
 				cfg := consumer.Config{
 					Operation: "refund", Source: refunds.Source(), Store: memstore.New(), Timeout: 23 * time.Second,
-					Recovery: reconcile.Lookup(2*time.Minute, bank.Find), Logger: slog.New(slog.DiscardHandler),
+					Recovery: reconcile.Lookup(2*time.Minute, bank.Find).WithMaxSearchLag(0),
+					Logger:   slog.New(slog.DiscardHandler),
 				}
 				c.setHandler(&cfg, bank)
 				worker, err := consumer.New(cfg)

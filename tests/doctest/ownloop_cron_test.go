@@ -129,6 +129,13 @@ func TestRestartedCronJobPaysEachAccountOnce(t *testing.T) {
 			if _, err := payAccount(t.Context(), restarted, bank, day, "17"); !errors.Is(err, dedupe.ErrInProgress) {
 				t.Errorf("a single pass: got %v, want %v", err, dedupe.ErrInProgress)
 			}
+			if !arrives { // A payment that is not found waits for longer than one run lasts.
+				err := payInterest(t.Context(), restarted, bank, day, accounts)
+				if err == nil || len(bank.keys) != 199 {
+					t.Errorf("got %v and %d payments, want an error and 199", err, len(bank.keys))
+				}
+				time.Sleep(time.Hour)
+			}
 			for range 2 {
 				err := payInterest(t.Context(), restarted, bank, day, accounts)
 				if err != nil || len(bank.keys) != 200 {

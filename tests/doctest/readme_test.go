@@ -35,7 +35,7 @@ func TestLookupPaysOnceWhenProviderNeverResponds(t *testing.T) {
 		q := memqueue.New(memqueue.Config{})
 		m := memqueue.Message{Attributes: map[string]string{"Idempotency-Key": "order-17"}, Body: []byte("4200")}
 		q.Send(m, m)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Hour) // The resend waits for an hour.
 		defer cancel()
 		err := consumer.Run(ctx, consumer.Config{
 			Operation: "refund", Source: q.Source(), Store: memstore.New(),
