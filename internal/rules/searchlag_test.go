@@ -90,3 +90,10 @@ func TestOnlyOneReconcilerRenewsAWait(t *testing.T) {
 		t.Error("a burst's hold looks like a deadline")
 	}
 }
+
+func TestBurstIsJudgedAgainSoonAfterTheWait(t *testing.T) {
+	t.Parallel()
+	if got := (rules.Burst{Last: noon}).HoldTime(minute(63), time.Hour, pace); got != time.Minute {
+		t.Errorf("got a hold of %v, want a minute", got)
+	}
+}
