@@ -31,11 +31,12 @@ func (s namedSource) Describe() queue.Capabilities {
 	return caps
 }
 
-// refunder returns the configuration of a worker that sends both its refunds and its lookups to b.
+// refunder returns the configuration of a worker that sends both its refunds and its lookups to b. It has no
+// MaxSearchLag, which would hide a lookup at the wrong bank for an hour.
 func refunder(q *memqueue.Queue, name string, b *fakeBank) consumer.Config {
 	return consumer.Config{
 		Source:  namedSource{q.Source(), name},
-		Handler: refundCall(b.withReference), Recovery: reconcile.Lookup(2*time.Minute, b.lookup),
+		Handler: refundCall(b.withReference), Recovery: reconcile.Lookup(2*time.Minute, b.lookup).WithMaxSearchLag(0),
 	}
 }
 
