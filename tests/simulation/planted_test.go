@@ -83,6 +83,7 @@ func TestChaosDetectsPlantedBugs(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := rowNamed(t, c.row)
+			r.noSearchLag = true // With a lag, it takes many more seeds to expose a bug.
 			if c.bend != nil {
 				c.bend(&r)
 			}
