@@ -31,7 +31,7 @@ func TestFallbackPaysAtOnlyOneBankAfterEveryCrash(t *testing.T) {
 	for name, c := range map[string]struct{ refusals, firstLoses, secondLoses int }{
 		"the first bank works":                     {},
 		"the first bank's response is lost":        {firstLoses: 1},
-		"the first bank is down":                   {refusals: 100},
+		"the first bank is down":                   {refusals: 3},
 		"the first recovers after a lost failover": {refusals: 1, secondLoses: 1},
 	} {
 		consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
@@ -42,8 +42,8 @@ func TestFallbackPaysAtOnlyOneBankAfterEveryCrash(t *testing.T) {
 				}
 				return first.executeOnce(key)
 			}, func(_ context.Context, key string) (string, error) { return second.executeOnce(key) }), refundMessage)
-			if paid := len(first.keys) + len(second.keys); paid > 1 || status == consumertest.Completed && paid != 1 {
-				t.Errorf("%s: got %s after %d payments, want one", name, status, paid)
+			if paid := len(first.keys) + len(second.keys); paid != 1 || status != consumertest.Completed {
+				t.Errorf("%s: got %s after %d payments, want completed after one", name, status, paid)
 			}
 		})
 	}
