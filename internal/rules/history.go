@@ -17,6 +17,7 @@ const (
 	HistoryFailed          = "attempt_failed"
 	HistoryUnavailable     = "provider_unavailable"
 	HistoryUnknown         = "outcome_unknown"
+	HistoryBlocked         = "request_blocked"
 	HistoryCrashed         = "lease_expired"
 	HistoryNotRetried      = "retry_refused"
 	HistoryExhausted       = "exhausted"
@@ -51,6 +52,9 @@ func NoteHistory(before *store.Record, ev Event, d Decision, now time.Time, reda
 	}
 	if h.endsLookupWithoutResult(ev) {
 		h.add(store.HistoryEntry{Event: HistoryLookupFailed, Step: interruptedStepName(before)})
+	}
+	if host := BlockedHostOf(ev); host != "" { // It has its own entry, because the attempt's error may be redacted.
+		h.addForAttempt(HistoryBlocked, d.Next, host)
 	}
 	switch e := ev.(type) {
 	case Claim:
@@ -101,6 +105,8 @@ func (h historyWriter) add(e store.HistoryEntry) {
 	switch n := len(entries); {
 	case n > 2 && isSimilar(entries[n-2]) && isSimilar(entries[n-3]):
 		drop = n - 2
+	case n > maxHistoryEntries && entries[1].Event == HistoryBlocked: // Nothing else shows that work may be missing.
+		drop = 2
 	case n > maxHistoryEntries:
 		drop = 1
 	}
@@ -262,7 +268,7 @@ func (h historyWriter) dropErrorsOfSecretResult() {
 		return
 	}
 	for i, e := range h.next.History {
-		if e.Operator == "" {
+		if e.Operator == "" && e.Event != HistoryBlocked {
 			h.next.History[i].Text = ""
 		}
 	}

@@ -95,6 +95,25 @@ func TestHistoryDoesNotCreditARetryThatTheProviderMayHaveDeduplicated(t *testing
 	}
 }
 
+func TestHistoryKeepsTheHostOfABlockedRequest(t *testing.T) {
+	t.Parallel()
+	s := newStory(t, store.Rerun)
+	s.claim.HandlerKind = store.HandlerPlain
+	failed, lost := releaseFor(rules.CauseNotCommitted, "refused"), releaseFor(rules.CausePlainError, "lost")
+	blocked := lost
+	blocked.BlockedHost = "books.test"
+	s.apply(s.claim, failed, s.claim, blocked)
+	for range 10 {
+		down := failed
+		down.Unavailable = true
+		s.apply(s.claim, down, s.claim, lost)
+	}
+	s.apply(s.claim, rules.Complete{Owner: "own", Result: &store.Result{Replay: store.ReplayNever}})
+	if got := s.rec.History[1]; got.Event != rules.HistoryBlocked || got.Text != "books.test" {
+		t.Errorf("got %+v, want the blocked host, unredacted, as the second entry", s.rec.History)
+	}
+}
+
 func TestHistoryShowsACrashAHoldAndEachLookup(t *testing.T) {
 	t.Parallel()
 	s := newStory(t, store.RerunUnlessStarted)

@@ -57,6 +57,7 @@ func describeHistoryEntry(e store.HistoryEntry) string {
 		rules.HistoryFailed:      attempt + " failed" + inStep,
 		rules.HistoryUnavailable: attempt + " found the provider unavailable",
 		rules.HistoryUnknown:     attempt + " failed" + inStep + ", and may have taken effect",
+		rules.HistoryBlocked:     attempt + " had its request to a second host blocked" + inStep,
 		rules.HistoryCrashed:     attempt + " crashed or stalled" + inStep,
 		rules.HistoryNotRetried:  "a retry was refused",
 		rules.HistoryExhausted:   "retries stopped until a redrive or a new request",

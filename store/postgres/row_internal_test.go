@@ -19,6 +19,22 @@ import (
 // records, and encode them identically.
 func TestVersion01RowsRoundTrip(t *testing.T) {
 	t.Parallel()
+	wantRowsToRoundTrip(t, "v0.1", map[string]store.AttentionReason{
+		"exhausted": store.AttentionExhausted, "unknown": store.AttentionUnknown,
+		"declined": store.AttentionUnknown | store.AttentionDeclined, "refused": store.AttentionUnavailable,
+	})
+}
+
+func TestRowsOfAbad6f63RoundTrip(t *testing.T) {
+	t.Parallel()
+	wantRowsToRoundTrip(t, "abad6f63", map[string]store.AttentionReason{
+		"exhausted": store.AttentionExhausted, "unknown-paid": store.AttentionUnknown,
+	})
+}
+
+// wantRowsToRoundTrip also checks the attention reasons of the given keys, because they are stored as numbers.
+func wantRowsToRoundTrip(t *testing.T, version string, attention map[string]store.AttentionReason) {
+	t.Helper()
 	var rows []struct {
 		ID, Key        string
 		NeedsAttention bool       `json:"needs_attention"`
@@ -27,13 +43,9 @@ func TestVersion01RowsRoundTrip(t *testing.T) {
 		ExpiresAt      *time.Time `json:"expires_at"`
 		Record         json.RawMessage
 	}
-	data, err := os.ReadFile("../../tests/compat/v0.1/postgres-rows.json")
+	data, err := os.ReadFile("../../tests/compat/" + version + "/postgres-rows.json")
 	if err != nil || json.Unmarshal(data, &rows) != nil || len(rows) == 0 {
-		t.Fatalf("failed to load the v0.1 rows: %v", err)
-	}
-	attention := map[string]store.AttentionReason{ // Attention reasons are stored as numbers.
-		"exhausted": store.AttentionExhausted, "unknown": store.AttentionUnknown,
-		"declined": store.AttentionUnknown | store.AttentionDeclined, "refused": store.AttentionUnavailable,
+		t.Fatalf("failed to load the rows of %s: %v", version, err)
 	}
 	for _, row := range rows {
 		rec, err := decodeRecord(row.Record)
