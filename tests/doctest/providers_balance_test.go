@@ -17,10 +17,10 @@ import (
 func classifyLowBalance(r provider.Response) provider.Classification {
 	var body struct{ Code string }
 	_ = json.Unmarshal(r.Body, &body)
-	switch {
-	case body.Code == "charge_disputed" && r.Status == http.StatusPaymentRequired:
+	switch body.Code {
+	case "charge_disputed":
 		return dedupe.Permanent
-	case body.Code == "balance_too_low":
+	case "balance_too_low":
 		return func(err error) error { return dedupe.RetryAfter(dedupe.RetryWithNewKey(err), 90*time.Minute) }
 	}
 	return nil

@@ -18,9 +18,11 @@ func statusText(ctx context.Context, client *dedupe.Client, key string) (string,
 	switch status.State {
 	case dedupe.StateCompleted:
 		return "We have sent your refund.", nil
-	case dedupe.StateFailed: // This is the only state in which a new request is safe.
+	case dedupe.StateDeclined: // This handler pays in no other way, so a new request is safe.
+		return "The bank declined your refund. You can request it again.", nil
+	case dedupe.StateFailed:
 		return "Your refund was not paid. You can request it again.", nil
-	case dedupe.StateTerminated, dedupe.StatePartial, dedupe.StateDeclined:
+	case dedupe.StateTerminated, dedupe.StatePartial:
 		return "Please contact us.", nil
 	case dedupe.StateNotSeen: // The message is still queued, the record has expired, or the key is wrong.
 		return "We have no news about your refund.", nil
@@ -31,23 +33,33 @@ func statusText(ctx context.Context, client *dedupe.Client, key string) (string,
 
 func TestStatusSuggestsNewRequestOnlyAfterDefiniteDecline(t *testing.T) {
 	t.Parallel()
-	for want, bankErr := range map[string]error{
-		"We have sent your refund.":                           nil,
-		"Your refund was not paid. You can request it again.": dedupe.Permanent(errors.New("the charge is disputed")),
-		"Your refund is on its way.":                          errors.New("timeout"),
+	decline := dedupe.Permanent(errors.New("charge_disputed"))
+	for _, c := range []struct {
+		bankErr error
+		catches bool
+		want    string
+	}{
+		{nil, true, "We have sent your refund."},
+		{decline, true, "The bank declined your refund. You can request it again."},
+		{decline, false, "Your refund was not paid. You can request it again."},
+		{errors.New("timeout"), true, "Your refund is on its way."},
 	} {
 		client, err := dedupe.NewClient(memstore.New(), dedupe.Config{Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
-		pay := func(context.Context, string) (string, error) { return "re_1", bankErr }
+		pay := func(context.Context, string) (string, error) { return "re_1", c.bankErr }
 		key := dedupe.Key{Operation: "refund", ID: "refund-17"}
 		_, _ = dedupe.Do(t.Context(), client, key, []byte(`{}`), dedupe.AtMostOnce(),
 			func(ctx context.Context, op *dedupe.Operation) (string, error) {
-				return dedupe.Step(ctx, op, "refund", pay)
+				id, err := dedupe.Step(ctx, op, "refund", pay)
+				if c.catches && errors.Is(err, dedupe.ErrDeclined) {
+					return "", nil
+				}
+				return id, err
 			})
-		if got, err := statusText(t.Context(), client, key.ID); got != want || err != nil {
-			t.Errorf("got %q and %v, want %q", got, err, want)
+		if got, err := statusText(t.Context(), client, key.ID); got != c.want || err != nil {
+			t.Errorf("got %q and %v, want %q", got, err, c.want)
 		}
 	}
 }

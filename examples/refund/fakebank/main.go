@@ -2,7 +2,7 @@
 // receives, and it keeps its refunds in memory. It listens on 127.0.0.1 and writes its URL to bank.env.
 //
 //	POST /refunds               {"reference":"…","charge":"ch_1","cents":4200} -> {"id":"re_1","status":"paid",…}
-//	GET  /refunds?reference=…   -> [{"id":"re_1","reference":"…","status":"paid"}]
+//	GET  /refunds?reference=…   -> {"refunds":[{"id":"re_1","reference":"…","status":"paid"}]}
 //
 // It declines the charge ch_disputed. It pays ch_slow at once but responds after 30 seconds, which gives you time to
 // kill the worker.
@@ -70,7 +70,7 @@ func (b *bank) search(w http.ResponseWriter, r *http.Request) {
 	found := append([]entry{}, b.entries[r.URL.Query().Get("reference")]...)
 	b.mu.Unlock()
 	log.Printf("bank: a search found %v", found)
-	_ = json.NewEncoder(w).Encode(found)
+	_ = json.NewEncoder(w).Encode(map[string]any{"refunds": found})
 }
 
 func main() {
