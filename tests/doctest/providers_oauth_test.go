@@ -80,7 +80,7 @@ func TestOAuthLoginNeverLeavesARefundUnknown(t *testing.T) {
 	} {
 		server := httptest.NewServer(c.bank)
 		t.Cleanup(server.Close)
-		send := sendWithOAuth(server.URL+"/token", "shop", "secret")
+		send := sendWithOAuth(server.URL+"/token", "shop", "secret") //nolint:bodyclose // It returns a function.
 		refund := func(ctx context.Context, _ string, _ Refund) (string, error) {
 			req, err := http.NewRequestWithContext(ctx, http.MethodPost, server.URL+"/refunds", http.NoBody)
 			if err != nil {
