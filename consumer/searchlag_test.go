@@ -98,7 +98,8 @@ func TestWaitForTheSearchSurvivesRestartsOnFewReceives(t *testing.T) {
 			e.want(1, 1, 0)
 			e.runFor(10 * time.Minute)
 			e.want(2, 0, 0)
-			basetest.WantEqual(t, "receives of "+strconv.Itoa(limit), len(e.source.EntryByID(id).ReceiveTimes), wantReceives)
+			receives := len(e.source.EntryByID(id).ReceiveTimes)
+			basetest.WantEqual(t, "receives of "+strconv.Itoa(limit), receives, wantReceives)
 			wantLines(t, &e.log, "alert=", 0)
 		})
 	}

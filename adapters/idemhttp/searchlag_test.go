@@ -33,7 +33,8 @@ func TestRetryAfterCoversTheWaitButAnEarlierRetryFindsThePayment(t *testing.T) {
 				})
 			})
 		post := func() *httptest.ResponseRecorder {
-			w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), "POST", "/", strings.NewReader("{}"))
+			w := httptest.NewRecorder()
+			r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", strings.NewReader("{}"))
 			r.Header.Set("Idempotency-Key", "k")
 			route.ServeHTTP(w, r)
 			return w

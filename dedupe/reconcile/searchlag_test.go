@@ -80,7 +80,8 @@ func (s *laggingService) do(n int) dedupe.Reply[string] {
 const successID = "success"
 
 func (s *laggingService) succeed() {
-	_, err := dedupe.Do(s.t.Context(), s.client, dedupe.Key{Operation: "pay", ID: successID}, []byte("null"), s.recovery,
+	key := dedupe.Key{Operation: "pay", ID: successID}
+	_, err := dedupe.Do(s.t.Context(), s.client, key, []byte("null"), s.recovery,
 		func(ctx context.Context, op *dedupe.Operation) (string, error) {
 			return dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) { return "found", nil })
 		})

@@ -38,9 +38,11 @@ func TestOnlyACompleteOutageProlongsTheWait(t *testing.T) {
 		ordered bool
 		want    time.Time
 	}{
-		"the first call":          {burst: burst{Since: noon, Last: minute(90)}, want: minute(150)},
-		"a later call":            {burst: burst{Since: minute(-90), Last: minute(90)}, want: minute(153)},
-		"a success after its end": {burst: burst{Since: noon, Last: minute(90), Recent: controlAt(91)[0]}, want: minute(150)},
+		"the first call": {burst: burst{Since: noon, Last: minute(90)}, want: minute(150)},
+		"a later call":   {burst: burst{Since: minute(-90), Last: minute(90)}, want: minute(153)},
+		"a success after its end": {
+			burst: burst{Since: noon, Last: minute(90), Recent: controlAt(91)[0]}, want: minute(150),
+		},
 		"a success before the call": {
 			burst: burst{Since: minute(-90), Last: minute(90), During: controlAt(-5)}, want: minute(153),
 		},
