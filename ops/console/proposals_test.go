@@ -113,3 +113,30 @@ func TestAnOpenProposalMakesOtherActionsNeedApproval(t *testing.T) {
 		w.WantState(store.StateRetryable, "order-17")
 	}, requireApproval)
 }
+
+func TestRedriveApproverSeesAProposalThatWasClosedAfterThePreview(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		w.EditRecord("order-17", inDoubt)
+		w.Queue.AddDeadLetters("order-17")
+		previewRedrive(w).AsUser("bob").Submit("Propose", "reason="+unpaidReason)
+		approval := w.NewTab("cy", consoletest.AllPermissions).Get("deadletters").Submit("Preview the redrive")
+		proposePaid(w)
+		openAs(w, "ann").Submit("Withdraw")
+		approval = approval.Submit("Approve and redrive", "reason=fine")
+		wantSent(t, w, "[]")
+		approval.WantHTML("proposals have changed", paidReason, `value="fine"`).Submit("Approve and redrive")
+		wantSent(t, w, "[order-17]")
+	}, requireApproval)
+}
+
+func TestProposingARedriveNeverApprovesAnUnseenProposal(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		w.EditRecord("order-17", inDoubt)
+		w.Queue.AddDeadLetters("order-17")
+		preview := previewRedrive(w)
+		preview.AsUser("bob").Submit("Propose", "reason="+unpaidReason)
+		preview = preview.Submit("Propose", "reason=probably unpaid")
+		wantSent(t, w, "[]")
+		preview.WantHTML("proposals have changed", "Approve and redrive")
+	}, requireApproval)
+}
