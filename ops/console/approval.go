@@ -1,16 +1,19 @@
 package console
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/store"
 )
 
-// This file lets operators propose, approve and reject actions under Config.RequireApproval. A redrive is approved from
-// its own preview instead, because its dead letter must be held: see redrive.go.
+// This file lets operators propose, approve, reject and withdraw actions under Config.RequireApproval. A redrive is
+// approved from its own preview instead, because its dead letter must be held: see redrive.go.
 
 const textConflict = "None of them can be approved until those that are wrong are withdrawn or rejected. " +
 	"Ask the provider again, and treat a pending payment as paid."
@@ -19,11 +22,14 @@ const textConflict = "None of them can be approved until those that are wrong ar
 type proposalView struct {
 	approvalProposal
 	InConflict bool         // Another open proposal contradicts this one.
+	Outdated   bool         // The record has changed since the proposal was made. The overview does not set this.
 	Overruled  proposalList // the closed proposals that contradict this one
 	NewestID   string       // the operation's newest proposal, which shows what the approver has seen
 }
 
-func (l proposalList) views() (views []proposalView) {
+type proposalViews []proposalView
+
+func (l proposalList) views() (views proposalViews) {
 	for _, p := range l.open() {
 		views = append(views, proposalView{
 			approvalProposal: p, InConflict: l.blocks(p.Decision), NewestID: l.newestID(),
@@ -33,20 +39,78 @@ func (l proposalList) views() (views []proposalView) {
 	return views
 }
 
+// ConflictAdvice returns what to do if the proposals conflict, or "".
+func (views proposalViews) ConflictAdvice() string {
+	if slices.ContainsFunc(views, func(p proposalView) bool { return p.InConflict }) {
+		return textConflict
+	}
+	return ""
+}
+
+// proposalViewsOf returns the open proposals for a record that has just been read.
+func (c *Console) proposalViewsOf(rec store.Record) proposalViews {
+	views := c.proposals.current(rec).views()
+	for i, p := range views {
+		views[i].Outdated = c.client.OperatorVisibleRevision(p.Before) != c.client.OperatorVisibleRevision(rec)
+	}
+	return views
+}
+
 // openProposals returns the open proposals of all operations.
-func (c *Console) openProposals() (views []proposalView) {
+func (c *Console) openProposals() (views proposalViews) {
 	for _, list := range c.proposals.lists.all() {
 		views = append(views, list.views()...)
 	}
 	return views
 }
 
-// ConflictAdvice returns what to do if the operation's proposals conflict, or "".
-func (o operationPage) ConflictAdvice() string {
-	if slices.ContainsFunc(o.Proposals, func(p proposalView) bool { return p.InConflict }) {
-		return textConflict
+// dropProposalsOfCompletedOperations reads the records of open proposals, unless the backlog shows that they are
+// unfinished. It does so once per poll, however many tabs are open. A proposal stays if its record cannot be read.
+func (c *Console) dropProposalsOfCompletedOperations(ctx context.Context, s backlogSnapshot) {
+	if poll := s.polledAt.UnixNano(); c.proposalsCheckedAt.Swap(poll) == poll {
+		return
 	}
-	return ""
+	skip := map[store.Key]bool{}
+	for _, row := range s.rows {
+		skip[row.Key] = row.State != store.StateCompleted
+	}
+	var keys []store.Key
+	for _, p := range c.openProposals() {
+		if key := p.Before.Key; !skip[key] && len(keys) < maxRows {
+			skip[key] = true
+			keys = append(keys, key)
+		}
+	}
+	for _, rec := range readConcurrently(keys, func(key store.Key) store.Record {
+		rec, _ := c.loadRecord(ctx, key.StoreID())
+		return rec
+	}) {
+		c.proposals.current(rec)
+	}
+}
+
+// A proposalsPage shows the open proposals for one key, or for an operation's dead letters that have no key.
+type proposalsPage struct {
+	store.Record
+	Proposals proposalViews
+}
+
+func (c *Console) showProposals(ctx context.Context, req authorizedRequest) (pageResponse, error) {
+	list, _ := c.proposals.lists.get(req.formValue("hash"))
+	closed := pageResponse{redirectTo: "./?back=" + backClosed}
+	if len(list) == 0 {
+		return closed, nil
+	}
+	rec, err := c.loadRecord(ctx, list[0].Before.Key.StoreID())
+	if err != nil && !errors.Is(err, triage.ErrNotFound) {
+		return pageResponse{}, err
+	}
+	rec.Key = list[0].Before.Key // An incomplete key does not survive the conversion to a store ID.
+	p := proposalsPage{rec, c.proposalViewsOf(rec)}
+	if len(p.Proposals) == 0 {
+		return closed, nil
+	}
+	return pageResponse{template: "proposals", Title: cmp.Or(rec.Key.ID, "No key"), Data: p}, nil
 }
 
 // warnOfProposals adds a warning for each of an operation's proposals that contradicts dec.
@@ -80,7 +144,7 @@ func (c *Console) proposeForApproval(ctx context.Context, p approvalProposal) ro
 // checkApproval returns an error unless the request's user may approve p, which is one of the operation's proposals.
 func (req authorizedRequest) checkApproval(p approvalProposal, proposals proposalList) error {
 	switch {
-	case p.isProposedBy(req.Name):
+	case p.IsProposedBy(req.Name):
 		return httpStatusError{http.StatusForbidden, "You cannot approve your own proposal. Ask a second operator."}
 	case p.Action == triage.ActionRedrive:
 		return httpStatusError{http.StatusBadRequest, "Approve a redrive from the preview of its dead letter."}
@@ -111,20 +175,45 @@ func (c *Console) approveProposal(ctx context.Context, req authorizedRequest) (p
 	}), nil
 }
 
+// withdrawProposal needs no permission of its own, because the user had the one that was needed to make the proposal.
+func (c *Console) withdrawProposal(ctx context.Context, req authorizedRequest) (pageResponse, error) {
+	return c.closeProposal(ctx, req, eventWithdraw, func(p approvalProposal) (string, error) {
+		if !p.IsProposedBy(req.Name) {
+			return "", httpStatusError{http.StatusForbidden, "You can withdraw only your own proposal."}
+		}
+		return "withdrawn", nil
+	})
+}
+
 func (c *Console) rejectProposal(ctx context.Context, req authorizedRequest) (pageResponse, error) {
+	return c.closeProposal(ctx, req, eventReject, func(approvalProposal) (string, error) {
+		return "rejected by " + req.Name, nil
+	})
+}
+
+// closeProposal closes a proposal without applying it, unless fateOf returns an error, and audits that as event.
+func (c *Console) closeProposal(
+	ctx context.Context, req authorizedRequest, event string, fateOf func(approvalProposal) (string, error),
+) (pageResponse, error) {
+	reason := req.formValue("reason")
 	p, err := c.proposals.closeOnce(req.formValue("hash"), req.formValue("proposal"),
 		func(p approvalProposal, _ proposalList) (string, error) {
-			if p.isProposedBy(req.Name) {
-				return "withdrawn", nil
+			fate, err := fateOf(p)
+			if reason != "" {
+				fate += ": “" + reason + "”"
 			}
-			return "rejected by " + req.Name, nil
+			return fate, err
 		})
 	if err != nil {
 		return pageResponse{}, err
 	}
-	by := triage.Actor{Name: req.Name, Reason: p.proposerAuditNote()}
-	if err = c.client.WriteIntentAuditEntry(ctx, by, eventReject, p.Before); err != nil {
+	by := triage.Actor{Name: req.Name, Reason: p.withProposerAuditNote(reason)}
+	if err := c.client.WriteIntentAuditEntry(ctx, by, event, p.Before); err != nil {
 		c.proposals.reopen(p)
+		return pageResponse{}, err
 	}
-	return pageResponse{redirectTo: operationURL(p.Before.Key)}, err
+	if p.Before.State == store.StateAbsent { // The operation has no page.
+		return pageResponse{redirectTo: "./?back=" + backClosed}, nil
+	}
+	return pageResponse{redirectTo: operationURL(p.Before.Key)}, nil
 }

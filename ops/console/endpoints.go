@@ -46,6 +46,8 @@ func (c *Console) endpoints() []endpoint {
 		{"GET /deadletter", View, c.withDLQBatch(c.showDeadLetter)},
 		{"GET /decisions", View, c.showDecisions},
 		{"GET /report", View, c.showActionReport},
+		{"GET /proposals", View, c.showProposals},
+		{"POST /withdraw", View, c.withdrawProposal},
 		{"POST /theme", View, setTheme},
 		{"POST /result", ViewResults, c.showResult},
 		{"POST /body", ViewBodies, c.withDLQBatch(c.showMessageBody)},

@@ -21,6 +21,7 @@ const (
 	backUnselected = "unselected"
 	backExpired    = "expired"
 	backReleased   = "released"
+	backClosed     = "closed"
 )
 
 const textReleased = "Some of these dead letters were redriven or released."
@@ -31,6 +32,7 @@ func (req authorizedRequest) backNotice() string {
 		backUnselected: "Select at least one row.",
 		backExpired:    "That preview is no longer available. Select the rows again.",
 		backReleased:   textReleased + " This is the current list.",
+		backClosed:     "The proposal is closed.",
 	}[req.form.Get("back")]
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/store"
 )
 
 const (
@@ -27,8 +28,8 @@ type approvalProposal struct {
 	triage.DecisionPlan
 	ID, Title string
 	At        time.Time
-	messageID string // the dead letter of a redrive
-	closedAs  string // how the proposal was closed, such as "withdrawn"; empty if it is open or has merely expired
+	MessageID string // the dead letter of a redrive
+	closedAs  string // how and why it was closed, such as "withdrawn"; empty if it is open or has merely expired
 }
 
 // Fate returns how the proposal was closed, or "" if it is open.
@@ -41,7 +42,8 @@ func (p approvalProposal) Fate() string {
 
 func (p approvalProposal) isOpen() bool { return p.Fate() == "" }
 
-func (p approvalProposal) isProposedBy(user string) bool { return strings.EqualFold(p.By.Name, user) }
+// IsProposedBy reports whether the named user is the proposal's author.
+func (p approvalProposal) IsProposedBy(user string) bool { return strings.EqualFold(p.By.Name, user) }
 
 func (p approvalProposal) contradicts(dec triage.Decision) bool {
 	return p.Action != dec.Action || p.Step != dec.Step || p.ProviderID != dec.ProviderID
@@ -60,6 +62,14 @@ func (p approvalProposal) Summary() string {
 // proposerAuditNote returns the proposer's name and reason, for inclusion in the approver's audit entry.
 func (p approvalProposal) proposerAuditNote() string {
 	return "proposed by " + p.By.Name + ": " + p.By.Reason
+}
+
+// withProposerAuditNote returns a reviewer's reason, which may be empty, followed by the proposer's.
+func (p approvalProposal) withProposerAuditNote(reason string) string {
+	if reason == "" {
+		return p.proposerAuditNote()
+	}
+	return reason + " (" + p.proposerAuditNote() + ")"
 }
 
 // A proposalList holds the proposals for one operation, oldest first.
@@ -93,7 +103,7 @@ func (l proposalList) newestID() string {
 // Invariants:
 //   - A proposal replaces only its own author's earlier proposals.
 //   - A proposal cannot be approved while an open one contradicts it, even one for an older revision of the record.
-//   - A closed proposal is kept until the operation is decided, so that an approver still sees it.
+//   - A closed proposal is kept until the operation is decided or completes, so that an approver still sees it.
 type proposalBook struct {
 	mu    sync.Mutex                 // serializes updates
 	lists boundedCache[proposalList] // keyed by key hash; a stored list is never modified
@@ -104,6 +114,18 @@ func (b *proposalBook) of(key dedupe.Key) proposalList {
 	return list
 }
 
+// current returns the proposals for a record that has just been read. It first forgets those that the operation's
+// completion has overtaken. After any other change they stay, because a retry could still repeat a payment that one of
+// them reports.
+func (b *proposalBook) current(rec store.Record) proposalList {
+	if rec.State == store.StateCompleted {
+		b.remove(rec.Key, b.of(rec.Key).filter(func(p approvalProposal) bool {
+			return p.Before.Revision != rec.Revision
+		}))
+	}
+	return b.of(rec.Key)
+}
+
 // add stores a new proposal and returns the open proposals that contradict it.
 func (b *proposalBook) add(p approvalProposal) proposalList {
 	b.mu.Lock()
@@ -112,8 +134,8 @@ func (b *proposalBook) add(p approvalProposal) proposalList {
 	p.At = time.Now()
 	list := slices.Clone(b.of(p.Before.Key))
 	for i, old := range list {
-		sameSubject := old.contradicts(p.Decision) || old.messageID == p.messageID
-		if old.isOpen() && old.isProposedBy(p.By.Name) && sameSubject {
+		sameSubject := old.contradicts(p.Decision) || old.MessageID == p.MessageID
+		if old.isOpen() && old.IsProposedBy(p.By.Name) && sameSubject {
 			list[i].closedAs = "replaced"
 		}
 	}
@@ -148,8 +170,9 @@ func (b *proposalBook) closeOnce(
 	list, _ := b.lists.get(hash)
 	i := list.indexOf(id)
 	if i < 0 || !list[i].isOpen() {
-		return approvalProposal{},
-			httpStatusError{http.StatusConflict, "This proposal has expired, or was reviewed or replaced."}
+		return approvalProposal{}, httpStatusError{
+			http.StatusConflict, "This proposal has expired, was reviewed or replaced, or its operation has completed.",
+		}
 	}
 	fate, err := review(list[i], list)
 	if err == nil {
