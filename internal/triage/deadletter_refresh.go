@@ -35,26 +35,40 @@ func (b *DeadLetterBatch) PreviewAgain(
 	return byMessage, nil
 }
 
-// ReceiveMore searches the rest of the dead-letter queue for the given [DeadLetterFilter].Keys and adds the matches to
-// b.DeadLetters, which it sorts again. It returns the matches, even with an error.
-func (b *DeadLetterBatch) ReceiveMore(ctx context.Context, keys ...string) ([]DeadLetter, error) {
-	filter, before := b.filter, len(b.DeadLetters)
+// ReceiveMore searches the rest of the dead-letter queue for up to limit more dead letters, and adds them to
+// b.DeadLetters, which it sorts again. If keys are given, it selects only those; see [DeadLetterFilter].Keys. It
+// returns the matches, even with an error.
+func (b *DeadLetterBatch) ReceiveMore(ctx context.Context, limit int, keys ...string) ([]DeadLetter, error) {
+	filter, before, total := b.filter, len(b.DeadLetters), b.Received()+b.Unread
 	filter.Keys = keys
-	filter.Limit += before
+	filter.Limit = before + limit
 	matcher := newDeadLetterMatcher(filter)
-	// On Kafka, the batch still holds the messages that did not match earlier, and they will not arrive again.
-	passedOver := slices.DeleteFunc(b.heldMessages(), func(m *queue.Message) bool {
-		return slices.ContainsFunc(b.DeadLetters, func(l DeadLetter) bool { return l.Message == m })
-	})
-	b.FilteredOut -= len(passedOver) // addSelected counts them again.
-	_, err := b.addSelected(ctx, matcher, passedOver)
+	b.FilteredOut = 0 // The messages that did not match earlier are read and counted again.
+	err := b.addPassedOver(ctx, matcher)
 	if err == nil {
 		var unmatched []*queue.Message
 		unmatched, err = b.receive(ctx, matcher, func(int) {})
 		b.release(ctx, unmatched, func() {})
 	}
+	b.Unread = max(0, total-b.Received())
 	b.findSharedTopics(ctx, b.DeadLetters[before:])
 	added := slices.Clone(b.DeadLetters[before:])
 	b.restoreMessageGroupOrder()
 	return added, err
+}
+
+// addPassedOver applies filter to the messages that did not match an earlier filter. On Kafka, the batch still holds
+// them, so they will not arrive again.
+func (b *DeadLetterBatch) addPassedOver(ctx context.Context, filter deadLetterMatcher) error {
+	passedOver := slices.DeleteFunc(b.heldMessages(), func(m *queue.Message) bool {
+		return slices.ContainsFunc(b.DeadLetters, func(l DeadLetter) bool { return l.Message == m })
+	})
+	for len(passedOver) > 0 && !filter.IsLimitReached(b) {
+		n := min(len(passedOver), filter.Limit-len(b.DeadLetters))
+		if _, err := b.addSelected(ctx, filter, passedOver[:n]); err != nil {
+			return err
+		}
+		passedOver = passedOver[n:]
+	}
+	return nil
 }

@@ -1,13 +1,17 @@
 package console_test
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/ops/admin"
+	"github.com/claimonce/claimonce/ops/console"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -100,5 +104,74 @@ func TestDecisionsShowsThatARedriveFailed(t *testing.T) {
 				basetest.WantEqual(t, "redrives shown as started", strings.Count(p.Body, "Started"), 1)
 			})
 		})
+	}
+}
+
+func TestPollingKeepsAColleaguesRedrive(t *testing.T) {
+	t.Parallel()
+	for _, page := range []string{"./", "deadletters"} {
+		t.Run(page, func(t *testing.T) {
+			withConsole(t, func(t *testing.T, w *testEnv) {
+				w.Queue.AddDeadLetters("first")
+				bob := w.NewTab("bob", consoletest.AllPermissions).Get(page)
+				ann := previewRedrive(w)
+				w.Queue.AddDeadLetters("second")
+				bob.Submit("Poll for messages").WantHTML("on behalf of ann", "cancels", ">first<", ">second<")
+				ann.Submit("Redrive", "reason=fixed").WantHTML("Done")
+				wantSent(t, w, "[first]")
+			})
+		})
+	}
+}
+
+func TestRedriveOfReleasedDeadLettersShowsItsReason(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		w.Queue.AddDeadLetters("a")
+		ann := previewRedrive(w)
+		w.NewTab("bob", consoletest.AllPermissions).Get("deadletters").Submit("Poll again")
+		ann.Submit("Redrive", "reason=see ticket 4711").WantHTML("were redriven or released", "see ticket 4711")
+		wantSent(t, w, "[]")
+	})
+}
+
+// A heldQueue can be counted. With a holdTime, it takes back the dead letters that a poll did not select, as SQS does.
+// Without one, it holds them until the batch is closed, as Kafka does.
+type heldQueue struct {
+	admin.Queue
+	holdTime time.Duration
+}
+
+func (q heldQueue) OpenRedriver(ctx context.Context) (*admin.Redriver, error) {
+	redriver, err := q.Queue.OpenRedriver(ctx)
+	redriver.HoldTime = q.holdTime
+	redriver.Count = func(ctx context.Context) (int64, error) {
+		depth, err := q.Depth(ctx)
+		return depth.DeadLetters, err
+	}
+	return redriver, err
+}
+
+func TestListSaysThatItHoldsOnlyOneOperationsDeadLetters(t *testing.T) {
+	t.Parallel()
+	for broker, holdTime := range map[string]time.Duration{"offsets": 0, "visibility timeout": 15 * time.Minute} {
+		for _, total := range []int{6, 70} {
+			t.Run(fmt.Sprint(broker, " ", total), func(t *testing.T) {
+				withConsole(t, func(t *testing.T, w *testEnv) {
+					w.EditRecord("order-17", exhausted)
+					for i := range total - 1 {
+						w.Queue.AddDeadLetters(fmt.Sprint("other-", i))
+					}
+					w.Queue.AddDeadLetters("order-17")
+					own := w.OpenPage(operation("order-17")).Submit(findDeadLetter)
+					list := w.OpenPage("deadletters").WantHTML(fmt.Sprint("shows 1 of about ", total)).
+						Submit("Poll for the rest").WantAbsent("Poll for the rest")
+					basetest.WantEqual(t, "rows", strings.Count(list.Body, `class="row"`), min(total, 50))
+					basetest.WantEqual(t, "says that some are missing",
+						strings.Contains(list.Body, "read 50 of about 70"), total > 50)
+					own.Submit("Redrive", "reason=fixed").WantHTML("Done")
+					wantSent(t, w, "[order-17]")
+				}, func(c *console.Config) { c.Client.Queues["refund"] = heldQueue{c.Client.Queues["refund"], holdTime} })
+			})
+		}
 	}
 }
