@@ -170,6 +170,7 @@ type CountingStore struct {
 	Loads, Writes, AttentionLists, Scans atomic.Int64
 	RelayLists                           atomic.Int64
 	LoadErr, ListErr, RelayErr           error
+	LoadTime                             time.Duration // how long each load takes
 	ListTime                             time.Duration // how long each page of a list takes
 	EmptyPages                           int           // how many pages a scan reads before it reaches the records
 	Records                              int64         // record count that Size reports; default 100 million
@@ -186,6 +187,9 @@ func (s *CountingStore) Describe() store.Capabilities {
 // Load implements [store.Store].
 func (s *CountingStore) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
 	s.Loads.Add(1)
+	if s.LoadTime > 0 && !backoff.Sleep(ctx, s.LoadTime) {
+		return store.Record{}, ctx.Err()
+	}
 	if s.LoadErr != nil {
 		return store.Record{}, s.LoadErr
 	}
