@@ -289,3 +289,18 @@ func TestAResolvedStepWaitsForItsMessageInsteadOfNeedingYou(t *testing.T) {
 		p.Reload().WantHTML("1 operation needs you")
 	})
 }
+
+func TestEveryChipHasItsOwnName(t *testing.T) {
+	withConsole(t, func(_ *testing.T, w *testEnv) {
+		addOlder(w, 8)
+		w.EditRecord("0", func(r *store.Record) {
+			r.Retry.FirstAttemptAt = r.CreatedAt
+			r.Steps = []store.Step{{Name: "hold", StartedAt: r.CreatedAt, State: store.StepCompleted}}
+		})
+		w.EditRecord("1", func(r *store.Record) { // Its group differs from the next only in its choices.
+			r.UnknownEffect, r.Retry.ExhaustedMessageID = store.UnknownEffectResolved, "m-1"
+		})
+		w.OpenPage("").WantHTML(`id="cause-3"`).WantHTML(">Exhausted · partially completed: 1<").WantHTML(">Exhausted: 7<").
+			WantAbsent(">Exhausted: 1<")
+	})
+}
