@@ -27,7 +27,9 @@ func statementDrillOrders() (orders []string) {
 
 // openStatementShell simulates a colleague's mistake, starts the console, and opens a shell in a directory that
 // contains the provider's statement.
-func openStatementShell(ctx context.Context, d *incidentDrill, stdout, stderr io.Writer) (err error) {
+func openStatementShell(
+	ctx context.Context, d *incidentDrill, opts consoleOptions, stdout, stderr io.Writer,
+) (err error) {
 	if err := d.simulateMistakenRetry(ctx); err != nil {
 		return err
 	}
@@ -44,12 +46,12 @@ func openStatementShell(ctx context.Context, d *incidentDrill, stdout, stderr io
 	const compare = "claimonce compare -o refund --step pay-back --paid Type=refund " +
 		"--paid Amount=negative statement.csv"
 	var shellErr error
-	err = serveConsole(ctx, d, func(url string) {
+	err = serveConsole(ctx, d, opts, func(urls ...string) {
 		defer stop()
 		shellErr = openShell(ctx, dir, compare, stdout, stderr,
 			"Every refund has completed and nothing needs attention, yet the provider debited 12 EUR too much.",
 			"Compare statement.csv with the records. The report will tell you what to search for in the console:",
-			"\n  "+url+"\n")
+			"\n  "+urls[0]+"\n")
 	})
 	return errors.Join(err, shellErr)
 }

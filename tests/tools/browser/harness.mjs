@@ -11,7 +11,7 @@ import { chromium } from 'playwright-core';
 export const root = join(import.meta.dirname, '..', '..', '..');
 const patience = 120_000; // milliseconds; only a failing test waits this long
 
-// start builds and runs a Go program, waits for a line of standard output that matches ready, and returns the match.
+// start builds and runs a Go program, waits until its standard output matches ready, and returns the match.
 export async function start(t, folder, args, ready) {
   const dir = mkdtempSync(join(tmpdir(), 'claimonce-browser-'));
   process.once('exit', () => rmSync(dir, { recursive: true }));
@@ -24,8 +24,10 @@ export async function start(t, folder, args, ready) {
     child.kill();
     await exited;
   });
+  let output = '';
   for await (const [line] of on(createInterface(child.stdout), 'line', { close: ['close'] })) {
-    const match = line.match(ready);
+    output += `${line}\n`;
+    const match = output.match(ready);
     if (match) return match;
   }
   assert.fail(`${folder} exited before printing ${ready}`);
@@ -37,7 +39,9 @@ export async function launch(t) {
     .flatMap((name) => process.env.PATH.split(delimiter).map((dir) => join(dir, name)))
     .find(existsSync);
   assert.ok(executablePath, 'install Chromium, or set CHROMIUM to its path');
-  const browser = await chromium.launch({ executablePath, args: ['--disable-gpu', '--disable-quic'] });
+  const args = ['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking',
+    '--disable-component-update', '--disable-sync'];
+  const browser = await chromium.launch({ executablePath, args });
   t.after(() => browser.close());
   return browser;
 }
