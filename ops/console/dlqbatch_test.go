@@ -170,7 +170,9 @@ func TestListSaysThatItHoldsOnlyOneOperationsDeadLetters(t *testing.T) {
 						strings.Contains(list.Body, "read 50 of about 70"), total > 50)
 					own.Submit("Redrive", "reason=fixed").WantHTML("Done")
 					wantSent(t, w, "[order-17]")
-				}, func(c *console.Config) { c.Client.Queues["refund"] = heldQueue{c.Client.Queues["refund"], holdTime} })
+				}, func(c *console.Config) {
+					c.Client.Queues["refund"] = heldQueue{c.Client.Queues["refund"], holdTime}
+				})
 			})
 		}
 	}

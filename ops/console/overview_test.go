@@ -300,7 +300,7 @@ func TestEveryChipHasItsOwnName(t *testing.T) {
 		w.EditRecord("1", func(r *store.Record) { // Its group differs from the next only in its choices.
 			r.UnknownEffect, r.Retry.ExhaustedMessageID = store.UnknownEffectResolved, "m-1"
 		})
-		w.OpenPage("").WantHTML(`id="cause-3"`).WantHTML(">Exhausted · partially completed: 1<").WantHTML(">Exhausted: 7<").
-			WantAbsent(">Exhausted: 1<")
+		w.OpenPage("").WantHTML(`id="cause-3"`).WantHTML(">Exhausted · partially completed: 1<").
+			WantHTML(">Exhausted: 7<").WantAbsent(">Exhausted: 1<")
 	})
 }
