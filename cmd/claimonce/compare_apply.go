@@ -8,6 +8,11 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/text/unicode/norm"
+
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/shellword"
+	"github.com/claimonce/claimonce/internal/csvtable"
+	"github.com/claimonce/claimonce/internal/sentinel"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/ops/compare"
 )
@@ -18,7 +23,9 @@ import (
 // scannedPerDecision scales the decisions with --rate. The default rate of a scan gives defaultBulkRate.
 const scannedPerDecision = 100
 
-const verifyWarning = "Check that the ids above are the provider's, and that none of these payments can still fail."
+const recordPaymentsDocLink = "docs/reconciliation.md#record-the-payments-that-a-statement-proves"
+
+const verifyWarning = "Check that each status above means that the payment has been made and can no longer fail."
 
 const reorderWarning = "The records cannot show whether a customer has ordered again or was paid manually. " +
 	"For any such operation, first follow " + triage.RecordByHandDocLink + ", and have one payment reversed."
@@ -33,6 +40,26 @@ func (c *compareCmd) checkApplyFlags() error {
 		return usageErrorf("--reason is required; it is saved in the record and the audit trail")
 	case c.statement.From.IsZero() || c.statement.To.IsZero():
 		return usageErrorf("to record payments, set the statement's period with --from and --to")
+	case len(c.columns.Final) == 0:
+		return usageErrorf("to record payments, name the value that only a final payment has, as in " +
+			"--final Status=paid. Keep --paid for those that can still fail; see " + recordPaymentsDocLink)
+	case c.amount == "" && !c.statement.Amount.Optional:
+		return usageErrorf("to record payments, check their amounts with --amount COLUMN=LABEL. " +
+			"If the records have no amount, check the payments by hand, and add --without-amount")
+	}
+	return nil
+}
+
+func (c *compareCmd) parseFinalFlags() error {
+	for i, cell := range c.columns.Final {
+		c.columns.Final[i] = norm.NFC.String(cell)
+		status, listed := c.columns.Statuses[csvtable.Fold(c.columns.Final[i])]
+		switch value := valueOfFlag(cell); {
+		case value == "" || value == "*" || strings.HasPrefix(cell, "="):
+			return usageErrorf("--final needs a column and the exact value that proves a payment, as in Status=paid")
+		case listed && status != compare.LinePaid:
+			return usageErrorf("%s is in both --final and another flag; remove one", shellword.Quote(cell))
+		}
 	}
 	return nil
 }
@@ -73,7 +100,10 @@ func (c *compareCmd) bookedSteps(result compare.Comparison) (_ triage.BookedStep
 	booked := triage.BookedSteps{From: c.statement.From.Add(-c.statement.MaxLatency), To: c.statement.To}
 	add := func(d compare.Discrepancy) {
 		b := triage.BookedStep{Key: d.Key, Step: d.Step, ProviderID: d.Lines[0].ID, Status: triage.BookedPlanned}
-		if d.Detail != "" {
+		b.LineStatus, b.LineAmount = d.Lines[0].Describe()
+		if d.Detail == sentinel.UnconfirmedIDs {
+			b.Skip(d.Detail + "; add an earlier statement, or check the column and add --id-verified")
+		} else if d.Detail != "" {
 			b.Skip(d.Detail + "; follow " + triage.RecordByHandDocLink)
 		}
 		booked.Steps = append(booked.Steps, b)
@@ -117,7 +147,7 @@ func (c *compareCmd) printPaymentRows(steps []triage.BookedStep, status triage.B
 		return
 	}
 	printColumns(c.stdout, func(line func(...string)) {
-		line("PLAN", "TENANT", "OPERATION", "KEY", "STEP", "PROVIDER ID", "AFTERWARDS")
+		line("PLAN", "TENANT", "OPERATION", "KEY", "STEP", "PROVIDER ID", "STATUS", "AMOUNT", "AFTERWARDS")
 		for _, b := range steps {
 			action, afterwards := string(triage.ActionResolve), "the operation is completed"
 			if status == triage.BookedSkipped {
@@ -126,7 +156,8 @@ func (c *compareCmd) printPaymentRows(steps []triage.BookedStep, status triage.B
 				afterwards = "the handler resumes after the step"
 			}
 			tenant, operation, key := keyTableCells(b.Key)
-			line(action, tenant, operation, key, b.Step, cmp.Or(b.ProviderID, "-"), afterwards)
+			line(action, tenant, operation, key, b.Step, cmp.Or(b.ProviderID, "-"),
+				cmp.Or(b.LineStatus, "-"), cmp.Or(b.LineAmount, "-"), afterwards)
 		}
 	})
 	fmt.Fprintln(c.stdout)

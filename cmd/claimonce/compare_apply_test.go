@@ -66,7 +66,13 @@ func (in incident) compareCommand() string {
 		time.Now().AddDate(0, 0, -2).UTC().Format(time.DateOnly), to, in.linesFile("bank.csv", rows...))
 }
 
-const recordNow = " --reason booked --yes"
+const (
+	// Most of these statements have no completed step that could confirm their id column.
+	proof     = " --final Status=paid --id-verified --amount Amount=cents/100"
+	recordNow = proof + " --reason booked --yes"
+	// recordUnlabeled is for records without labels, whose statement has no amounts.
+	recordUnlabeled = " --final Status=paid --id-verified --without-amount --reason booked --yes"
+)
 
 func TestCompareApplyRecordsAnIncidentWhileWorkersRun(t *testing.T) {
 	payments := 1000
@@ -107,10 +113,11 @@ func TestCompareApplyPreviewsConfirmsAndAudits(t *testing.T) {
 		in.payAndFail(errResponseLost, "lost")
 		trail := filepath.Join(in.env["XDG_STATE_HOME"], "trail.jsonl")
 		command, before := in.compareCommand()+" --audit-file "+trail, in.snapshot()
-		wantTexts(t, in.exec(command, exitOK), "add --reason TEXT --apply")
+		wantTexts(t, in.exec(command, exitOK), "--reason TEXT --apply")
 		wantTexts(t, in.exec(command+" --yes", exitUsage), "--reason is required")
-		command += " --reason ticket-4711"
-		wantTexts(t, in.exec(command, exitOK), "1 to record", "re_1", "the handler resumes", "Nothing was changed")
+		command += proof + " --reason ticket-4711"
+		wantTexts(t, in.exec(command, exitOK), "1 to record", `re_1         "status=paid"  10,02`,
+			"the handler resumes", "Nothing was changed")
 		wantTexts(t, in.exec(command+" --json", exitOK), `"action":"planned"`)
 		in.input = "no\n"
 		in.exec(command+" --apply", exitRejected)
@@ -184,10 +191,10 @@ func TestCompareApplyDoesNotResumeAHandlerThatSkippedAStep(t *testing.T) {
 	withCLI(t, func(t *testing.T, h *harness) {
 		h.runSteps("a", dedupe.SameKey(day), nil, errResponseLost)
 		h.runSteps("a", dedupe.SameKey(day), nil)
-		h.input = "id,reference\nre_1," + store.Record{Key: keyOf("a")}.DownstreamKey("pay-0", 0) + "\n"
+		h.input = "id,status,reference\nre_1,paid," + store.Record{Key: keyOf("a")}.DownstreamKey("pay-0", 0) + "\n"
 		time.Sleep(3 * day)
 		before := h.snapshot()
-		wantTexts(t, h.exec("compare -o refund -"+twoDays+recordNow, exitRejected), "a-success-was-rejected")
+		wantTexts(t, h.exec("compare -o refund -"+twoDays+recordUnlabeled, exitRejected), "a-success-was-rejected")
 		basetest.WantEqual(t, "the table", h.snapshot(), before)
 	})
 }
@@ -197,14 +204,14 @@ func TestCompareApplyCompletesUnknownAndFailedCalls(t *testing.T) {
 		b.order("lost", 100, errResponseLost)
 		b.order("failed", 200, dedupe.Permanent(errResponseLost))
 		b.wantStatus("failed", dedupe.StateFailed)
-		b.input = fmt.Sprintf("id,reference\nre_1,%s\nre_2,%s\n", b.keys[0], b.keys[1])
+		b.input = fmt.Sprintf("id,reference,status\nre_1,%s,paid\nre_2,%s,paid\n", b.keys[0], b.keys[1])
 		time.Sleep(3 * day)
-		wantTexts(t, b.exec("compare -"+twoDays+recordNow, exitOK), "recorded: 2", "ordered again")
+		wantTexts(t, b.exec("compare -"+twoDays+recordUnlabeled, exitOK), "recorded: 2", "ordered again")
 		b.order("lost", 100)
 		b.wantStatus("lost", dedupe.StateCompleted)
 		b.wantStatus("failed", dedupe.StateCompleted)
 		b.wantPaid(100, 200)
-		wantTexts(t, b.exec("compare -"+twoDays, exitOK), "as recorded: 2 steps")
+		wantTexts(t, b.exec("compare - --paid status=paid"+twoDays, exitOK), "as recorded: 2 steps")
 	})
 }
 
@@ -225,7 +232,7 @@ func TestCompareApplyChecksEachRecordAgainAfterConfirmation(t *testing.T) {
 			in.recordPayment("repaid", "re_9")
 			return copy(p, "yes\n"), nil
 		})
-		wantTexts(t, in.exec(command+" --reason booked --apply", exitRejected),
+		wantTexts(t, in.exec(command+proof+" --reason booked --apply", exitRejected),
 			"recorded: 1", "has already ended", "completed with another id", "above: 2")
 		rec := in.wantState(keyOf("retried"), store.StateRetryable)
 		basetest.WantEqual(t, "the step", rec.Steps[0].State, store.StepCompleted)
@@ -248,12 +255,18 @@ func TestCompareApplyShowsProgressAndContinuesAfterAnInterruption(t *testing.T) 
 func TestCompareRejectsIncompleteAmountAndApplyFlags(t *testing.T) {
 	withCLI(t, func(t *testing.T, h *harness) {
 		for flags, want := range map[string]string{
-			"--amount=":                     "needs a column and a label",
-			"--amount Amount":               "needs a column and a label",
-			"--amount Amount=cents/0":       "power of ten",
-			"--amount Amount/12=cents":      "power of ten",
-			"--reason x --yes":              "--from and --to",
-			"--paid id=1 --keys keys --yes": "cannot be used with --keys",
+			"--amount=":                         "needs a column and a label",
+			"--amount Amount":                   "needs a column and a label",
+			"--amount Amount=cents/0":           "power of ten",
+			"--amount Amount/12=cents":          "power of ten",
+			"--reason x --yes":                  "--from and --to",
+			"--paid id=1 --keys keys --yes":     "cannot be used with --keys",
+			"--paid Stato=* --keys keys":        "needs --paid with each value",
+			"--final Stato=*":                   "the exact value",
+			"--final Stato=":                    "the exact value",
+			"--final s=a --declined S=A":        "in both",
+			"--reason x --amount a=b" + twoDays: "--final Status=paid",
+			"--reason x --final s=a" + twoDays:  "--without-amount",
 		} {
 			wantTexts(t, h.exec("compare -o refund - "+flags, exitUsage), want)
 		}

@@ -32,7 +32,7 @@ func TestCompareNeedsNoFlagForAmountsWithOneSign(t *testing.T) {
 		{"a second payment", positive + "9,<a>,1.50,paid\n", nightly, exitDiscrepancies, "duplicate "},
 		{"a decline", positive + "9,<a>,1.50,declined\n", nightly, exitDiscrepancies, "returned "},
 		{"an ignored fee", positive + "9,<a>,-1,fee\n", nightly + " --ignore status=fee", exitOK, ""},
-		{"an unrelated zero", positive + "9,,0.00,paid\n", nightly, exitOK, ""},
+		{"an ignored zero", positive + "9,,0.00,paid\n", nightly + " --ignore amount=0.00", exitOK, ""},
 		{"a payment of zero", positive + "9,<a>,0.00,paid\n", nightly, exitRejected, "amount=0.00"},
 		{"both signs", positive + back, nightly, exitRejected, `"amount=positive" (line 2 of -), "amount=negative"`},
 		{"both signs, classified", positive + back, nightly + signs, exitDiscrepancies, "returned "},

@@ -67,7 +67,7 @@ func TestCompareSucceedsOnlyIfEverythingWasChecked(t *testing.T) {
 		{"a healthy day", allPaid, nightly, exitOK, "No discrepancies."},
 		{"a quiet day", headerRow, statuses + " --from 2000-01-03 --to 2000-01-05", exitOK, ""},
 		{"a step that has never run", allPaid, nightly + " --step refund,release", exitOK, ""},
-		{"unknown status on an unrelated line", allPaid + "5,rent,booked,\n", nightly, exitOK, ""},
+		{"unknown status on an ignored line", allPaid + "5,rent,booked,\n", nightly + " --ignore id=5", exitOK, ""},
 		{"a wrong step", short, nightly + " --step pay-back", exitRejected, `the records have ["refund"]`},
 		{"a wrong operation", twice, nightly + " -o refunds", exitRejected, "check the operation"},
 		{"a wrong tenant", twice, nightly + " -t acme", exitRejected, "the tenant"},
@@ -85,6 +85,25 @@ func TestCompareSucceedsOnlyIfEverythingWasChecked(t *testing.T) {
 		{"wildcard status", allPaid, twoDays + " --paid status=*", exitFailed, "list each value"},
 		{"all keys are paid", allPaid, restored, exitOK, "a\nb\nc\n"},
 		{"an outdated statement", short, restored, exitRejected, "outdated"},
+	})
+}
+
+func TestCompareReportsEveryPaymentThatIsNeitherMatchedNorIgnored(t *testing.T) {
+	const (
+		manual  = allPaid + "9,manual portal,paid,\n"
+		payroll = allPaid + "8,Payroll 1/2000,paid,\n"
+		ignore  = " --ignore reference=payroll~*"
+	)
+	checkStatements(t, []statementCase{
+		{"a payment by hand", manual, nightly + ignore, exitDiscrepancies, "9 (line 5)"},
+		{"after a restore", manual, restored, exitDiscrepancies, "paid by hand"},
+		{"an unlisted status", allPaid + "9,manual portal,sent,\n", nightly, exitRejected, "status=sent"},
+		{"other business", payroll, nightly + ignore, exitOK, "1 line excluded by --ignore"},
+		{"other business after a restore", payroll, restored + ignore, exitOK, "a\nb\nc\n"},
+		{"incoming money", allPaid + "9,invoice 7,returned,\n", nightly, exitOK, "line 5"},
+		{"a pattern spares keys", allPaid + "9,<a>,paid,\n", nightly + " --ignore reference=*-*", exitDiscrepancies, "dup"},
+		{"a pattern for everything", manual, nightly + " --ignore reference=**", exitFailed, "list each value"},
+		{"only --ignore", "id,reference,Stand,note\n" + rowA + rowsBC, twoDays + ignore, exitRejected, "the column that"},
 	})
 }
 
@@ -172,7 +191,7 @@ func TestCompareAcceptsFootersButRejectsTruncatedFiles(t *testing.T) {
 		{"footers", report, nightly, exitOK, ""},
 		{"two reports", report + report, restored, exitOK, ""},
 		{"ragged rows", ragged, nightly, exitOK, ""},
-		{"a closing quote at the end", allPaid + `9,,paid,"rent"`, nightly, exitOK, ""},
+		{"a closing quote at the end", allPaid + `9,,paid,"rent"`, nightly + " --ignore note=rent", exitOK, ""},
 		{"truncated before the footers", body, nightly, exitFailed, "cut short"},
 		{"a section", "SH,x\n" + allPaid + "SF,3\nSF,0\n", nightly, exitOK, ""},
 		{"truncated before the section footer", "SH,x\n" + allPaid, nightly, exitFailed, "cut short"},
@@ -202,7 +221,10 @@ func TestCompareChecksThatPaymentsFallWithinPeriod(t *testing.T) {
 		{"a late line without an id", headerRow + rowA, laterNight + " --id=", exitRejected, "from 2000-01-01"},
 		{"a decline long after a retry", headerRow + "9,<c>,declined,\n", laterNight, exitDiscrepancies, "returned "},
 		{"a late reversal", headerRow + "9,<a>,returned,\n", laterNight, exitDiscrepancies, "reversal of a duplicate"},
-		{"a quiet day with fees", headerRow + "5,rent,paid,\n6,,fee,\n", laterNight, exitOK, ""},
+		{
+			"a quiet day with fees", headerRow + "5,rent,paid,\n6,,fee,\n",
+			laterNight + " --ignore reference=rent --ignore status=fee", exitOK, "",
+		},
 		{"quiet day, no keys", headerRow + "5,,paid,\n", laterNight + " --reference=", exitDiscrepancies, "no_record"},
 		{"a quiet day on a shared account", charged, laterNight, exitOK, ""},
 		{"the wrong operation", charged + "ch_2,<charge>,paid,\n", laterNight, exitRejected, "paid twice"},

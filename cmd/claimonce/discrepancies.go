@@ -68,7 +68,8 @@ func (c *compareCmd) printComparison(result compare.Comparison, complete bool) e
 	}
 	isUnexpected := func(d compare.Discrepancy) bool { return d.Kind == compare.Unexpected }
 	if !c.recordsPayments() && (len(result.Unresolved) > 0 || slices.ContainsFunc(result.Discrepancies, isUnexpected)) {
-		fmt.Fprintln(c.stdout, "To record the payments that the statement proves, add --reason TEXT --apply.")
+		fmt.Fprintln(c.stdout, "To record the payments that the statement proves, "+
+			"add --final COLUMN=VALUE --amount COLUMN=LABEL --reason TEXT --apply.")
 	}
 	return nil
 }
@@ -76,6 +77,9 @@ func (c *compareCmd) printComparison(result compare.Comparison, complete bool) e
 func noDiscrepanciesText(result compare.Comparison) string {
 	if result.Unchecked > 0 {
 		return fmt.Sprintf("No discrepancies, but %s could not be checked.", pluralize(result.Unchecked, "step"))
+	}
+	if result.UncheckedAmounts > 0 {
+		return fmt.Sprintf("No discrepancies, but %s could not be checked.", pluralize(result.UncheckedAmounts, "amount"))
 	}
 	return "No discrepancies."
 }
@@ -150,6 +154,10 @@ func (c *compareCmd) printWhatWasCompared(w io.Writer, result compare.Comparison
 		fmt.Fprintf(w, "Not checked: %s with no matching line, possibly too recent for this statement.\n",
 			pluralize(result.Unchecked, "step"))
 	}
+	if result.UncheckedAmounts > 0 {
+		fmt.Fprintf(w, "Not checked: the amount of %s whose record has none, for example because it was erased.\n",
+			pluralize(result.UncheckedAmounts, "payment"))
+	}
 	if !result.RetainedFrom.IsZero() {
 		fmt.Fprintf(w, "The records of payments before %s may have expired.\n",
 			result.RetainedFrom.UTC().Format(time.RFC3339))
@@ -185,7 +193,7 @@ func (c *compareCmd) printUnrelatedLines(w io.Writer, unrelated []compare.Statem
 	if len(unrelated) > maxShown {
 		locations = append(locations, "…")
 	}
-	fmt.Fprintf(w, "Not compared: %s without a downstream key, such as a fee or a manual payment: line %s.\n",
+	fmt.Fprintf(w, "Not compared: %s without a downstream key, classified as returned or ignored: line %s.\n",
 		pluralize(len(unrelated), "line"), strings.Join(locations, ", "))
 }
 
@@ -207,8 +215,9 @@ func (c *compareCmd) printLegend(w io.Writer, result compare.Comparison) {
 		compare.Missing: "The step is recorded as having taken effect, but is not in the statement. " +
 			"Ask the provider before you pay it again. " +
 			"A step that returned its downstream key because nothing was owed must not be reissued.",
-		compare.NoRecord: "The record was lost or has expired, " +
-			"or the line is a duplicate payment or comes from another system.",
+		compare.NoRecord: "The line may be a payment made by hand or a duplicate, or its record was lost or has " +
+			"expired. Find out which order it paid, because a worker may pay that order too. " +
+			"If the line is other business, exclude it with --ignore COLUMN=VALUE.",
 		compare.Unreadable: "The record is corrupt or from a newer version, and was not compared.",
 	}
 	if result.Matched == 0 {

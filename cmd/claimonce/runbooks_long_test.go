@@ -51,7 +51,8 @@ func (d *drill) resolveFromStatement(tenant string) {
 	report := d.compareAsJSON()
 	basetest.WantEqual(d.t, "unpaid keys while a booked one is unknown", d.listUnpaid(report), "")
 
-	d.runAndExpect("--apply", "recorded: 1")
+	// The record has no labels, and the statement has no completed step.
+	wantTexts(d.t, d.runMatching("--apply", exitOK, "--without-amount", "--id-verified"), "recorded: 1")
 	d.argValues["unpaid.txt"] = d.linesFile("unpaid.txt", d.listUnpaid(d.compareAsJSON()))
 	d.runMatching("allow-retry", exitRejected, "--apply") // The late payment is skipped.
 	d.runMatching("redrive", exitRejected, "--apply")
@@ -79,7 +80,7 @@ func (d *drill) seedUnknownPayments() {
 	time.Sleep(25 * time.Hour)
 	d.argValues["2026-06-01"] = time.Now().UTC().Format(time.DateOnly)
 	leave("booked", errResponseLost)
-	d.argValues["bank.csv"] = d.linesFile("bank.csv", "ID,Status,Reference", "re_500,paid,"+d.providerKey)
+	d.argValues["bank.csv"] = d.linesFile("bank.csv", "ID,Status,Amount,Reference", "re_500,paid,1,"+d.providerKey)
 	leave("unpaid", errRequestLost)
 	d.argValues[exampleTime] = listTime()
 	leave("late", errResponseLost)

@@ -123,9 +123,9 @@ func (d *drill) restartAndWantNoFurtherRepeat(b *laggingBank) {
 
 // exportStatement makes the runbook's compare command read the bank's ledger as of now.
 func (d *drill) exportStatement(b *laggingBank) {
-	statement := []string{"ID,Status,Reference"}
+	statement := []string{"ID,Status,Reference,Amount"}
 	for _, e := range b.ledger {
-		statement = append(statement, e.id+",paid,"+e.downstreamKey)
+		statement = append(statement, e.id+",paid,"+e.downstreamKey+",1")
 	}
 	d.argValues["statement.csv"] = d.linesFile("statement.csv", statement...)
 	d.argValues["2026-05-30"] = time.Now().AddDate(0, 0, -2).UTC().Format(time.DateOnly)
@@ -135,7 +135,8 @@ func (d *drill) exportStatement(b *laggingBank) {
 func theStatementShowsMissedPayments(d *drill) {
 	b := d.stopDuringLaggingSearch()
 	d.exportStatement(b)
-	report := d.runMatching("compare", exitDiscrepancies)
+	// These records have no labels, and none of their steps has completed.
+	report := d.runMatching("compare", exitDiscrepancies, "--without-amount", "--id-verified")
 	d.wantAbsent(report, "inconclusive")
 	wantTexts(d.t, report, "recorded: 2")
 	rows := regexp.MustCompile(`(?m)^duplicate +acme +refund +(\S+) +pay +(\S+)`)
@@ -174,7 +175,7 @@ func theFullStepNameShowsWhatVoidMissed(d *drill) {
 
 	d.exportStatement(b)
 	wantTexts(d.t, d.runMatching("compare", exitDiscrepancies), "\nno_record")
-	wantTexts(d.t, d.runMatching("compare", exitDiscrepancies, "--step", step), "\nunexpected", "missed")
+	wantTexts(d.t, d.runMatching("compare", exitDiscrepancies, "--without-amount", "--step", step), "\nunexpected", "missed")
 	d.exec("resolve missed -o refund -t acme --skip-steps --reason booked --apply", exitOK)
 	d.drainQueue()
 	d.wantState(keyOf("missed"), store.StateCompleted)

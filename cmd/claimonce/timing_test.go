@@ -287,7 +287,7 @@ func (m timing) commands() {
 	m.command("terminate --exhausted, preview", 350, "terminate --exhausted --reason timing --limit 100000"+scope)
 	compare := fmt.Sprintf("compare -o refund --step charge --paid status=paid --from %s --to %s %s",
 		from, listTime(), m.linesFile("statement.csv", statement...))
-	m.command("compare --apply", 40, compare+apply)
+	m.command("compare --apply", 40, compare+apply+"--final status=paid --without-amount --id-verified")
 	m.command("compare", 400, compare)
 
 	m.forEachKey("failed", func(id string) { m.seed(id, true, errDeclined) })

@@ -42,7 +42,7 @@ func openStatementShell(ctx context.Context, d *incidentDrill, stdout, stderr io
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	const compare = "claimonce compare -o refund --step pay-back --paid Type=refund " +
-		"--paid Amount=negative statement.csv"
+		"--ignore Type=fee statement.csv"
 	var shellErr error
 	err = serveConsole(ctx, d, func(url string) {
 		defer stop()

@@ -6,6 +6,7 @@ package csvtable
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/csv"
 	"errors"
 	"fmt"
@@ -115,11 +116,11 @@ func (p *parser) readFile(text io.Reader) error {
 		return err
 	}
 	if err := CheckEncoding(start); err != nil {
-		return err
+		return cmp.Or(checkFormat(start), err)
 	}
 	header, err := findHeader(string(start), p.columns)
 	if err != nil {
-		return err
+		return cmp.Or(checkFormat(start), err)
 	}
 	p.separator = string(header.separator)
 	for line := range strings.Lines(string(start[:header.offset])) {

@@ -41,6 +41,8 @@ type BookedStep struct {
 	Key              dedupe.Key
 	Step, ProviderID string
 
+	LineStatus, LineAmount string // what the statement shows, for the preview
+
 	Status     BookedStatus
 	SkipReason string // includes what to do
 	Resumes    bool   // The handler has to continue after the step.

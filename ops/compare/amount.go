@@ -1,6 +1,7 @@
 package compare
 
 import (
+	"cmp"
 	"regexp"
 	"slices"
 	"strings"
@@ -51,8 +52,9 @@ func amountSign(cell string) (sign string, ok bool) {
 	return marks, true
 }
 
+func isCurrency(word string) bool { return strings.Contains(currencies, " "+word+" ") }
+
 func dropCurrency(word string) string {
-	isCurrency := func(word string) bool { return strings.Contains(currencies, " "+word+" ") }
 	word = strings.TrimSuffix(word, ".")
 	if isCurrency(word) || isCurrency(strings.TrimSuffix(word, "$")) {
 		return ""
@@ -77,24 +79,31 @@ func isKnownSign(value string) bool {
 // hasMixedSigns reports whether an amount column that the caller did not classify has, or may have, more than one sign.
 // One of them may then mark a return, whatever the other columns say.
 func hasMixedSigns(lines []StatementLine) bool {
-	cellByColumn := map[string]string{}
+	first := firstCells{}
 	for _, line := range lines {
-		if line.Status == LineIgnored {
+		meta := line.metadata()
+		if line.Status == LineIgnored || meta.hasIgnoredCell && !containsDownstreamKey(line.Reference) {
 			continue
 		}
-		meta := line.metadata()
-		if meta.hasUnclearSign {
+		if meta.hasUnclearSign || !first.agreeWith(meta.unlistedSigns) {
 			return true
-		}
-		for cell := range strings.Lines(meta.unlistedSigns) {
-			column := cell[:strings.LastIndexByte(cell, '=')]
-			if first, ok := cellByColumn[column]; ok && first != cell {
-				return true
-			}
-			cellByColumn[column] = cell
 		}
 	}
 	return false
+}
+
+// firstCells holds the first cell that was seen in each column.
+type firstCells map[string]string
+
+// agreeWith adds a row's newline-separated column=value pairs, and reports whether all columns still have one value.
+func (f firstCells) agreeWith(cells string) bool {
+	for cell := range strings.Lines(cells) {
+		column := cell[:strings.LastIndexByte(cell, '=')]
+		if f[column] = cmp.Or(f[column], cell); f[column] != cell {
+			return false
+		}
+	}
+	return true
 }
 
 // unclassifySigns marks the lines whose status relied on their amount columns having only one sign.

@@ -26,7 +26,7 @@ func (d *fixture) readAmounts(rows ...string) {
 	text := "id;reference;status;Betrag\n" + strings.Join(rows, "\n") + "\n"
 	d.Lines = must(compare.ReadStatement("bank.csv", strings.NewReader(text), compare.StatementColumns{
 		Reference: "reference", ID: "id", Amount: "betrag",
-		Statuses: map[string]compare.LineStatus{"status=paid": compare.LinePaid, "status=pending": compare.LinePaid},
+		Statuses: map[string]compare.LineStatus{"status=pending": compare.LinePaid}, Final: []string{"status=paid"},
 	}))
 	d.Amount.Label = "amount"
 }

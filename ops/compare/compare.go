@@ -11,7 +11,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/configcheck"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/sentinel"
 	"github.com/claimonce/claimonce/internal/tablescan"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
@@ -26,19 +25,15 @@ var ErrInconclusive = errors.New("compare: the comparison is inconclusive")
 
 // An inconclusiveError lists what a comparison could not check. It matches [ErrInconclusive].
 type inconclusiveError struct {
-	problems     []string
-	unclassified bool // whether the caller needs to classify some statement lines
+	problems []string
+	causes   []error // the problems for which the CLI can suggest a flag
 }
 
 func (e *inconclusiveError) Error() string {
 	return fmt.Sprintf("%v:\n  - %s", ErrInconclusive, strings.Join(e.problems, "\n  - "))
 }
 
-func (e *inconclusiveError) Unwrap() error { return ErrInconclusive }
-
-func (e *inconclusiveError) Is(target error) bool {
-	return e.unclassified && target == sentinel.ErrUnclassifiedLines
-}
+func (e *inconclusiveError) Unwrap() []error { return append([]error{ErrInconclusive}, e.causes...) }
 
 // A Scope selects records. An empty field matches everything.
 type Scope struct{ Tenant, Operation string }
@@ -67,6 +62,9 @@ type Statement struct {
 	MaxLatency time.Duration
 	// Amount checks the amounts that the steps in Steps have paid. By default, amounts are not checked.
 	Amount AmountCheck
+	// IDsVerified states that the lines' IDs are those that the steps return. Otherwise a payment can be recorded only
+	// if the line of a completed step confirms that. See [Discrepancy].Detail.
+	IDsVerified bool
 
 	// ScanRate is the maximum number of records to read per second. Raise it if your database or provisioned table has
 	// capacity to spare.
@@ -99,7 +97,7 @@ const (
 	// WrongAmount means that the step's payment differs from its record's label. See [AmountCheck].
 	WrongAmount DiscrepancyKind = "wrong_amount"
 	Missing     DiscrepancyKind = "missing"   // The step is recorded as completed but matches no line.
-	NoRecord    DiscrepancyKind = "no_record" // No record matches the line's key or ID.
+	NoRecord    DiscrepancyKind = "no_record" // No record matches the line, which may be a manual payment.
 	// Unreadable means that the record was not compared because it is corrupt or has a newer schema. Key may be zero.
 	Unreadable DiscrepancyKind = "unreadable"
 )
@@ -114,7 +112,8 @@ type Discrepancy struct {
 	// RecordedID is the ID that the step returned. Show it only to operators who may see the operation's result.
 	RecordedID string
 	// Detail gives both amounts of a WrongAmount. For a step that is Unexpected or unresolved, it says why the
-	// statement alone is not enough to record the payment, and is empty if the statement is enough.
+	// statement alone is not enough to record the payment. It is empty only if the line is final, and its amount and ID
+	// column have been confirmed.
 	Detail string
 }
 
@@ -129,9 +128,8 @@ type Comparison struct {
 
 	// OutOfScope counts the lines that belong to another operation or tenant. They are not compared.
 	OutOfScope map[Scope]int
-	// UnrelatedLines are the lines with neither a downstream key nor a known ID, such as fees and manual payments. If a
-	// file has no references, or most of its payments have no downstream key, such a line could be a duplicate payment
-	// and is reported as a discrepancy instead.
+	// UnrelatedLines are the lines that have no downstream key and match no step, but need no record: returns, such as
+	// incoming money, and ignored lines whose status would otherwise have to be checked.
 	UnrelatedLines []StatementLine
 	// RepeatedLines counts the lines that repeat the ID of an earlier line for the same step. Such lines are treated as
 	// the same payment.
@@ -145,6 +143,8 @@ type Comparison struct {
 	// Unchecked counts the steps that took effect and have no statement line but are too recent to be reported as
 	// missing. If From and To are zero, no period was checked, so the count includes older steps too.
 	Unchecked int
+	// UncheckedAmounts counts the payments whose records have no amount to compare. See [AmountCheck].
+	UncheckedAmounts int
 	// RetainedFrom is set if the period begins so early that some of its records may have expired. It is the earliest
 	// start that would avoid this. Lines without a record then make the comparison inconclusive instead of being
 	// reported as NoRecord.

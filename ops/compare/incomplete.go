@@ -4,80 +4,36 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/claimonce/claimonce/store"
 )
 
-// Run matches the lines of a provider's statement to steps by the idempotency key that each step sent. Some records no
-// longer show all their steps and keys: failures and retries drop steps, and an imported record never had any. Without
-// special handling, their payments would appear to have no record.
-//
-// A step's key is derived from the operation's key, the step's name, and counters that are incremented when the key is
-// rotated (keyEpochAndGeneration). The code in this file recomputes the likely keys and searches the statement for
-// them.
+// Some records no longer show all their steps and keys: failures and retries drop steps, and an imported record never
+// had any. This file derives the keys that they probably used, so that their payments don't appear to have no record.
 
 // A partialHistoryRecord is a record that may no longer list all the steps or keys that it used. Its statement lines
-// are matched after the scan.
+// are matched after the scan. Every failed or imported operation can be one, so those without lines spill to disk.
 type partialHistoryRecord struct {
-	key                  store.Key
-	amountLabel          string
-	maxCounters          keyEpochAndGeneration
-	expectedIfUnrecorded expectedStepOutcome       // expected outcome of any step that the record does not list
-	steps                []*stepWithStatementLines // the record's steps and their matching lines
+	Key                  store.Key
+	AmountLabel          string
+	Generation, KeyEpoch int                       // see keyEpochAndGeneration
+	ExpectedIfUnrecorded expectedStepOutcome       // expected outcome of any step that the record does not list
+	Steps                []*stepWithStatementLines // the record's steps and their matching lines
 }
 
 func (r *partialHistoryRecord) hasLines() bool {
-	return slices.ContainsFunc(r.steps, func(s *stepWithStatementLines) bool { return len(s.lines) > 0 })
-}
-
-// A diskSpilledRecord is the on-disk form of a partialHistoryRecord that has not matched any line. Every failed or
-// imported operation in the table can produce one, so they may not all fit in memory.
-type diskSpilledRecord struct {
-	Key                  store.Key
-	AmountLabel          string
-	Generation, KeyEpoch int
-	ExpectedIfUnrecorded expectedStepOutcome
-	Effects              []diskSpilledStep
-}
-
-type diskSpilledStep struct {
-	Step, ProviderID                   string
-	Expected                           expectedStepOutcome
-	Retried                            bool
-	StartedAt, EndedAt, FirstAttemptAt time.Time
+	return slices.ContainsFunc(r.Steps, func(s *stepWithStatementLines) bool { return len(s.lines) > 0 })
 }
 
 func (c *statementComparer) addPartialHistoryRecord(r *partialHistoryRecord) {
+	for _, s := range r.Steps {
+		s.notInStatement = false // The keys that it may have used have yet to be searched for.
+	}
 	if r.hasLines() {
 		c.incomplete = append(c.incomplete, r)
-		return
+	} else {
+		c.spilledRecords.add(r)
 	}
-	spilled := diskSpilledRecord{
-		Key: r.key, Generation: r.maxCounters.generation, KeyEpoch: r.maxCounters.keyEpoch,
-		ExpectedIfUnrecorded: r.expectedIfUnrecorded, AmountLabel: r.amountLabel,
-	}
-	for _, s := range r.steps {
-		spilled.Effects = append(spilled.Effects, diskSpilledStep{
-			s.step, s.providerID, s.expected, s.retried, s.startedAt, s.endedAt, s.firstAttemptAt,
-		})
-	}
-	c.spilledRecords.add(spilled)
-}
-
-func (s diskSpilledRecord) toPartialHistoryRecord() *partialHistoryRecord {
-	r := &partialHistoryRecord{
-		key: s.Key, maxCounters: keyEpochAndGeneration{generation: s.Generation, keyEpoch: s.KeyEpoch},
-		expectedIfUnrecorded: s.ExpectedIfUnrecorded, amountLabel: s.AmountLabel,
-	}
-	for _, step := range s.Effects {
-		r.steps = append(r.steps, &stepWithStatementLines{
-			key: s.Key, step: step.Step, providerID: step.ProviderID, expected: step.Expected, retried: step.Retried,
-			startedAt: step.StartedAt, endedAt: step.EndedAt, firstAttemptAt: step.FirstAttemptAt,
-			amountLabel: s.AmountLabel,
-		})
-	}
-	return r
 }
 
 // matchPartialHistoryRecords finds the statement lines for every partialHistoryRecord and then submits its steps for
@@ -94,14 +50,13 @@ func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) erro
 		for _, r := range c.incomplete {
 			c.matchLinesByGuessedKeys(r, names, search)
 		}
-		for i, s := range c.spilledRecords.all() {
+		for i, r := range c.spilledRecords.all() {
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
 			if moved[i] {
 				continue
 			}
-			r := s.toPartialHistoryRecord()
 			c.matchLinesByGuessedKeys(r, names, search)
 			if r.hasLines() {
 				moved[i] = true
@@ -111,12 +66,12 @@ func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) erro
 	}
 	// Two steps may match the same line, so defer these steps until finish can compare them in a deterministic order.
 	for _, r := range c.incomplete {
-		c.deferredSteps = append(c.deferredSteps, r.steps...)
+		c.deferredSteps = append(c.deferredSteps, r.Steps...)
 	}
 	c.incomplete = nil // Only their steps are needed from here on.
-	for i, s := range c.spilledRecords.all() {
+	for i, r := range c.spilledRecords.all() {
 		if !moved[i] {
-			c.compareUnambiguousSteps(s.toPartialHistoryRecord().steps)
+			c.compareUnambiguousSteps(r.Steps)
 		}
 	}
 	return nil
@@ -125,19 +80,20 @@ func (c *statementComparer) matchPartialHistoryRecords(ctx context.Context) erro
 // matchLinesByGuessedKeys searches for keys that a record may have used but does not list. It tries step names seen in
 // other records, and also higher counter values, because restoring a backup may have rolled back the record's counters.
 func (c *statementComparer) matchLinesByGuessedKeys(r *partialHistoryRecord, names []string, search keySearchRange) {
-	for _, s := range r.steps {
-		s.lines = append(s.lines, c.index.matchKeys(r.key, s.step, r.maxCounters, search)...)
+	maxCounters := keyEpochAndGeneration{generation: r.Generation, keyEpoch: r.KeyEpoch}
+	for _, s := range r.Steps {
+		s.lines = append(s.lines, c.index.matchKeys(r.Key, s.Step, maxCounters, search)...)
 	}
 	for _, step := range names {
-		if slices.ContainsFunc(r.steps, func(s *stepWithStatementLines) bool { return s.step == step }) {
+		if slices.ContainsFunc(r.Steps, func(s *stepWithStatementLines) bool { return s.Step == step }) {
 			continue
 		}
-		if lines := c.index.matchKeys(r.key, step, r.maxCounters, search); len(lines) > 0 {
+		if lines := c.index.matchKeys(r.Key, step, maxCounters, search); len(lines) > 0 {
 			// No payment ID was stored, so attribute every paid line with this key to this step. That keeps a line that
 			// also mentions another step's key from being mistaken for a duplicate payment of that step.
 			c.index.markLinesOfRecordedPayment(lines, "")
-			r.steps = append(r.steps, &stepWithStatementLines{
-				key: r.key, step: step, amountLabel: r.amountLabel, expected: r.expectedIfUnrecorded, lines: lines,
+			r.Steps = append(r.Steps, &stepWithStatementLines{
+				Key: r.Key, Step: step, AmountLabel: r.AmountLabel, Expected: r.ExpectedIfUnrecorded, lines: lines,
 			})
 		}
 	}

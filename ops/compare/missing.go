@@ -26,18 +26,18 @@ const fieldSeparator = "\x00"
 // addStepMissingFromStatement saves a completed step that has no line as a possible missing payment, unless it falls
 // outside the statement's steps or period.
 func (c *statementComparer) addStepMissingFromStatement(s *stepWithStatementLines) {
-	otherStep := len(c.Steps) > 0 && !includesStep(c.Steps, s.step)
-	laterPeriod := !c.To.IsZero() && s.endedAt.After(c.To)
-	if s.expected != tookEffect || otherStep || laterPeriod {
+	otherStep := len(c.Steps) > 0 && !includesStep(c.Steps, s.Step)
+	laterPeriod := !c.To.IsZero() && s.EndedAt.After(c.To)
+	if s.Expected != tookEffect || otherStep || laterPeriod {
 		return
 	}
 	// The step began before the statement's period, so its line may be in an earlier statement.
-	if s.startedAt.Before(c.From) {
+	if s.StartedAt.Before(c.From) {
 		c.checkMissingAtPeriodStart(s)
 		return
 	}
-	text := strings.Join([]string{s.key.Tenant, s.key.ID, s.step, s.providerID}, fieldSeparator)
-	c.unbookedSteps.add(stepMissingFromStatement{s.startedAt.UnixMilli(), s.endedAt.UnixMilli(), text})
+	text := strings.Join([]string{s.Key.Tenant, s.Key.ID, s.Step, s.ProviderID}, fieldSeparator)
+	c.unbookedSteps.add(stepMissingFromStatement{s.StartedAt.UnixMilli(), s.EndedAt.UnixMilli(), text})
 }
 
 func (c *statementComparer) reportMissingPayments() {
@@ -48,15 +48,15 @@ func (c *statementComparer) reportMissingPayments() {
 		}
 		parts := strings.SplitN(missing.PackedFields, fieldSeparator, 4)
 		key := store.Key{Tenant: parts[0], Operation: c.Operation, ID: parts[1]}
-		s := stepWithStatementLines{key: key, step: parts[2], providerID: parts[3]}
+		s := stepWithStatementLines{Key: key, Step: parts[2], ProviderID: parts[3]}
 		// If Steps is empty and the statement has lines for other step names (bookedSteps) but none for this one, the
 		// step may call a different provider. Instead of reporting its payments as missing, add it to skippedSteps,
 		// which makes the comparison inconclusive.
-		expected := len(c.Steps) > 0 || len(c.bookedSteps) == 0 || c.bookedSteps[baseStepName(s.step)]
+		expected := len(c.Steps) > 0 || len(c.bookedSteps) == 0 || c.bookedSteps[baseStepName(s.Step)]
 		switch {
-		case c.index.mayBeInBatch(s.providerID): // The index reports the lines that could be this step's.
+		case c.index.mayBeInBatch(s.ProviderID): // The index reports the lines that could be this step's.
 		case !expected:
-			c.skippedSteps[baseStepName(s.step)] = true
+			c.skippedSteps[baseStepName(s.Step)] = true
 		case missing.EndedAt >= to.UnixMilli():
 			// The step may be too recent for this statement, so the lack of a line proves nothing.
 			c.result.Unchecked++

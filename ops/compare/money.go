@@ -8,6 +8,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/claimonce/claimonce/internal/sentinel"
 )
 
 // This file reads the value of an amount. It uses exact fractions, and never guesses what a separator means.
@@ -19,10 +21,12 @@ const maxAmountBytes = 64
 var groupedNumberPattern = regexp.MustCompile(`^(\d*|[1-9]\d{0,2}(_\d{2,3})*_\d{3})(\.\d+)?$`)
 
 var (
-	errNotAnAmount     = errors.New("is not a number")
-	errFractionOfUnit  = errors.New("has decimals, although its divisor says that it is in minor units")
-	errAmbiguousAmount = errors.New("is ambiguous, because its separator could mark either thousands or decimals; " +
-		"if the amounts are whole numbers, give them a divisor such as 1")
+	noDecimalsPattern = regexp.MustCompile(
+		`bif|clp|djf|gnf|isk|jpy|kmf|krw|pyg|rwf|ugx|vnd|vuv|xaf|xof|xpf|[¥￥円₩원₫]`)
+	threeDecimalsPattern = regexp.MustCompile(`bhd|iqd|jod|kwd|lyd|omr|tnd`)
+
+	errNotAnAmount    = errors.New("is not a number")
+	errFractionOfUnit = errors.New("has decimals, although its divisor says that it is in minor units")
 )
 
 // decimalMarks is a set of the characters that may separate the decimals of an amount.
@@ -81,10 +85,16 @@ func (r amountReadings) provenMark() decimalMarks {
 	return 0
 }
 
-// parseAmount returns the absolute value of an amount. See [AmountCheck] for the divisor. If the amount can be read in
-// two ways, as 1,002 can, it is read with the decimal mark that the neighboring amounts use, provided that they agree.
-func parseAmount(text string, divisor int64, neighbors decimalMarks) (*big.Rat, error) {
+// parseAmount returns the absolute value of an amount. See [AmountCheck] for the divisor and the mark. If the amount
+// can be read in two ways, as 1,002 can, it is read with the decimal mark that all the neighboring amounts use.
+func parseAmount(text string, divisor int64, mark byte, neighbors decimalMarks) (*big.Rat, error) {
 	r := readAmount(text)
+	switch mark {
+	case '.':
+		r.comma = ""
+	case ',':
+		r.point = ""
+	}
 	if r == (amountReadings{}) {
 		return nil, fmt.Errorf("%.64q %w", text, errNotAnAmount)
 	}
@@ -95,7 +105,7 @@ func parseAmount(text string, divisor int64, neighbors decimalMarks) (*big.Rat, 
 		number = r.comma
 	case neighbors == decimalPoint:
 	case divisor == 0:
-		return nil, fmt.Errorf("%q %w", text, errAmbiguousAmount)
+		return nil, fmt.Errorf("%q %w", text, sentinel.ErrAmbiguousAmount)
 	case strings.Contains(r.point, "."):
 		number = r.comma
 	}
@@ -104,4 +114,42 @@ func parseAmount(text string, divisor int64, neighbors decimalMarks) (*big.Rat, 
 	}
 	value, _ := new(big.Rat).SetString(number) // It matched groupedNumberPattern.
 	return value.Quo(value, big.NewRat(max(divisor, 1), 1)), nil
+}
+
+// decimalsOf returns how many decimals the currency in a folded cell has under ISO 4217.
+func decimalsOf(cell string) int {
+	switch {
+	case noDecimalsPattern.MatchString(cell):
+		return 0
+	case threeDecimalsPattern.MatchString(cell):
+		return 3
+	}
+	return 2
+}
+
+// describeCurrencies returns a column=decimals line for the amount, and for each cell that is a currency's code. It
+// goes by the cells because a column's name can be in any language.
+func (s *statementReader) describeCurrencies(cells []string) (text string) {
+	if s.amountColumn == "" {
+		return ""
+	}
+	for i, cell := range cells {
+		cell = trimSpreadsheetMarks(cell)
+		if s.header[i] == s.amountColumn || len(cell) == 3 && isCurrency(foldValue(cell)) {
+			text += fmt.Sprintf("%q=%d\n", s.header[i], decimalsOf(foldValue(cell)))
+		}
+	}
+	return text
+}
+
+// checkCurrencyDecimals returns an error if the payments have currencies with different numbers of decimals.
+func checkCurrencyDecimals(lines []StatementLine) error {
+	first := firstCells{}
+	for _, line := range lines {
+		if line.Status == LinePaid && !first.agreeWith(line.metadata().currencies) {
+			return fmt.Errorf("one divisor cannot fit currencies with different numbers of decimals (see %s); "+
+				"compare with a label in the statement's units", line.location())
+		}
+	}
+	return nil
 }

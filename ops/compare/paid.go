@@ -45,7 +45,7 @@ type PaymentReport struct {
 	// ([NoRecord]). Account for every NoRecord line before you trust Unpaid, because a requested operation may be
 	// missing a step or have a misspelled key. An operation with a [Returned] step appears in none of the lists above.
 	Discrepancies  []Discrepancy
-	UnrelatedLines []StatementLine // lines without a step's key, such as manual payments; see [Comparison]
+	UnrelatedLines []StatementLine // see [Comparison]
 }
 
 // A PartialOperation is an operation for which only some steps appear in the statements. BookedSteps is empty if the
@@ -58,8 +58,7 @@ type PartialOperation struct {
 
 // FindPaid uses statement lines to determine which operations were paid when their records have been lost. It derives
 // the steps' keys from ops alone and does not read the store. Pass each key only once, and include the lines from all
-// providers. If a line that may relate to an operation has no [LineStatus], FindPaid returns an empty report and
-// [ErrInconclusive].
+// providers. If a line has no [LineStatus], FindPaid returns an empty report and [ErrInconclusive].
 func FindPaid(ops []RequestedOperation, lines []StatementLine) (PaymentReport, error) {
 	for _, op := range ops {
 		if slices.ContainsFunc(op.Steps, op.isCompensation) {
@@ -81,14 +80,11 @@ func FindPaid(ops []RequestedOperation, lines []StatementLine) (PaymentReport, e
 		}
 		p.classifyOperation(op, booked, idx)
 	}
-	// Treat a line without a downstream key as unrelated only if other lines in its file have keys. If the file omits
-	// keys altogether, the line may be one of our payments.
-	withKeys := idx.filesWithKeys()
-	unexplained, unrelated := idx.unmatchedLines(func(l StatementLine) bool { return withKeys[l.File] })
+	unexplained, unrelated := idx.unmatchedLines()
 	p.Discrepancies = append(p.Discrepancies, unexplained...)
 	p.UnrelatedLines = unrelated
-	if problems, unclassified := idx.unclearLineProblems(); len(problems) > 0 {
-		return PaymentReport{}, &inconclusiveError{problems, unclassified}
+	if problems, causes := idx.unclearLineProblems(); len(problems) > 0 {
+		return PaymentReport{}, &inconclusiveError{problems, causes}
 	}
 	return p, nil
 }

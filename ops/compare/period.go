@@ -78,18 +78,18 @@ type periodBoundaryPayments struct {
 
 // endedBeforePeriod reports whether all of a step's requests should have been posted before the period began.
 func (c *statementComparer) endedBeforePeriod(s *stepWithStatementLines) bool {
-	return !s.endedAt.IsZero() && s.endedAt.Add(c.MaxLatency+c.maxClockSkew).Before(c.From)
+	return !s.EndedAt.IsZero() && s.EndedAt.Add(c.MaxLatency+c.maxClockSkew).Before(c.From)
 }
 
 // straddlesStatementPeriods reports whether a step's attempts are too far apart for any one nightly comparison to see
 // them all: the step began before this period and had not finished by the end of the last period that included its
 // start. If it paid twice, each comparison might see only one of the payments.
 func (c *statementComparer) straddlesStatementPeriods(s *stepWithStatementLines) bool {
-	if !s.firstAttemptAt.Before(c.From) || c.To.IsZero() {
+	if !s.FirstAttemptAt.Before(c.From) || c.To.IsZero() {
 		return false
 	}
-	shift := c.From.Sub(s.firstAttemptAt).Truncate(oneDay) + oneDay
-	return s.endedAt.Add(c.MaxLatency).After(c.To.Add(-shift))
+	shift := c.From.Sub(s.FirstAttemptAt).Truncate(oneDay) + oneDay
+	return s.EndedAt.Add(c.MaxLatency).After(c.To.Add(-shift))
 }
 
 // checkPaymentAtPeriodStart records whether an earlier statement may also contain a payment for step s. The paid
@@ -99,13 +99,13 @@ func (c *statementComparer) checkPaymentAtPeriodStart(s *stepWithStatementLines,
 	switch {
 	// An old step's payment can appear again, for example when it settles. If both the line and the record have an ID,
 	// compareStep can distinguish this from a duplicate payment.
-	case old && paid.hasProviderID() && s.providerID != "":
+	case old && paid.hasProviderID() && s.ProviderID != "":
 		c.boundary.beforePeriod = append(c.boundary.beforePeriod, paid.location())
 	// The step should have been booked before this period, or its retries span periods. In either case, an earlier
 	// statement may already contain a payment for it.
-	case old, s.retried && c.straddlesStatementPeriods(s):
+	case old, s.Retried && c.straddlesStatementPeriods(s):
 		c.boundary.possibleDuplicates = append(c.boundary.possibleDuplicates, paid.location())
-		c.boundary.suggestedFrom = optionaltime.Earliest(c.boundary.suggestedFrom, s.firstAttemptAt)
+		c.boundary.suggestedFrom = optionaltime.Earliest(c.boundary.suggestedFrom, s.FirstAttemptAt)
 	}
 	c.boundary.anyInPeriod = c.boundary.anyInPeriod || !old
 }
@@ -113,10 +113,10 @@ func (c *statementComparer) checkPaymentAtPeriodStart(s *stepWithStatementLines,
 // checkMissingAtPeriodStart handles a completed step that began before the period and has no statement line. It records
 // a problem if no nightly comparison covers the whole step, because a missing payment would then go unreported.
 func (c *statementComparer) checkMissingAtPeriodStart(s *stepWithStatementLines) {
-	due := s.endedAt.Add(c.MaxLatency).Before(c.To)
-	if due && s.endedAt.After(c.From) && c.straddlesStatementPeriods(s) {
-		c.boundary.unbookedRecords = append(c.boundary.unbookedRecords, s.key.String())
-		c.boundary.suggestedFrom = optionaltime.Earliest(c.boundary.suggestedFrom, s.firstAttemptAt)
+	due := s.EndedAt.Add(c.MaxLatency).Before(c.To)
+	if due && s.EndedAt.After(c.From) && c.straddlesStatementPeriods(s) {
+		c.boundary.unbookedRecords = append(c.boundary.unbookedRecords, s.Key.String())
+		c.boundary.suggestedFrom = optionaltime.Earliest(c.boundary.suggestedFrom, s.FirstAttemptAt)
 	}
 }
 

@@ -9,19 +9,12 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/sentinel"
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file matches the lines of a provider's statement (its export of bookings, such as payments and returns) to
-// claimonce's records, to find payments that are missing, made twice or unaccounted for.
-//
-// A record has one step for each call to the provider. A line belongs to a step if it contains the ID that the provider
-// returned, or one of the step's downstream keys (the idempotency keys that it sent to the provider). Downstream keys
-// are hashes and are not stored, so the index derives every key that a step may have used and looks each one up.
-
-// A line's Reference is the cell in which the provider echoes our key, and its ID is the provider's own ID. Its Status
-// is normally paid, declined (this request failed), returned (a payment was reversed) or ignored (such as a fee). A
-// line can also be a title or footer, or be unclassified if the caller has not specified what its status cells mean.
+// This file matches the lines of a statement to steps. Downstream keys are hashes and are not stored, so the index
+// derives every key that a step may have used and looks each one up.
 
 // statementIndex looks up statement lines by downstream key or provider ID, and tracks which lines have been matched to
 // a step.
@@ -33,11 +26,10 @@ type statementIndex struct {
 	byKey, byID       linesBySearchToken
 	byMentionedID     linesBySearchToken // by IDs that appear anywhere in a line's text
 	flags             []lineMatchFlags
-	anyLineHasKey     bool // At least one line has a key in its reference.
-	unmatchedKeyLines int  // number of unmatched lines that may contain a key
-	repeatedLines     int  // number of lines that distinctBookings dropped as repeats
+	unmatchedKeyLines int // number of unmatched lines that may contain a key
+	repeatedLines     int // number of lines that distinctBookings dropped as repeats
 
-	unclassified map[int32]bool // unclassified lines that are relevant to a step
+	unclassified map[int32]bool // unclassified lines that belong to a step or may be payments
 	conflicts    []string       // pairs of lines that may or may not describe the same payment
 
 	// batches has an entry for each ID that was looked up and appears on many lines. The value is nil unless the ID
@@ -50,7 +42,6 @@ type lineMatchFlags struct {
 	hasKey            bool // The line's reference looks like a key or contains a known step's key.
 	matched           bool // The line belongs to a known step.
 	isRecordedBooking bool // The line has a step's key and is the payment that the step recorded.
-	mentionsID        bool // The line is a payment that mentions a step's provider ID outside its own ID cell.
 
 	paysStep, paysSeveralSteps bool // The line is the only payment of at least one step, or of at least two.
 }
@@ -88,7 +79,6 @@ func (idx *statementIndex) addToIndexes(i int32, line StatementLine) {
 	}
 	if len(keys) > 0 {
 		idx.flags[i] = lineMatchFlags{mayHaveKey: true, hasKey: containsDownstreamKey(line.Reference)}
-		idx.anyLineHasKey = idx.anyLineHasKey || idx.flags[i].hasKey
 		idx.unmatchedKeyLines++
 	}
 	if line.ID != "" {
@@ -264,9 +254,7 @@ func (idx *statementIndex) linesWithID(id string) []int32 {
 	}
 	lines := idx.byID.find(t)
 	for _, i := range idx.byMentionedID.find(t) {
-		if idx.lines[i].Status == LinePaid { // It may be another step's payment, such as the capture of this hold.
-			idx.flags[i].mentionsID = true
-		} else {
+		if idx.lines[i].Status != LinePaid { // A payment may be another step's, such as the capture of this hold.
 			lines = append(lines, i)
 		}
 	}
@@ -303,9 +291,9 @@ func describeProblemLocations(problem string, places []string) []string {
 	return []string{problem + ": " + strings.Join(places[:min(len(places), maxShown)], ", ")}
 }
 
-// unclearLineProblems describes the lines that are relevant to a step but could not be interpreted. The unclassified
-// result reports whether the caller can resolve any of them by classifying more status values.
-func (idx *statementIndex) unclearLineProblems() (problems []string, unclassified bool) {
+// unclearLineProblems describes the lines that are relevant to a step but could not be interpreted. causes is set if
+// the caller can resolve any of them by classifying more status values.
+func (idx *statementIndex) unclearLineProblems() (problems []string, causes []error) {
 	var cells, locations []string
 	seen := map[string]bool{}
 	for _, i := range slices.Sorted(maps.Keys(idx.unclassified)) {
@@ -330,18 +318,19 @@ func (idx *statementIndex) unclearLineProblems() (problems []string, unclassifie
 		describeProblemLocations("these lines share an id or have none, so one may be a second payment or a return; "+
 			"ask the provider, and see docs/runbooks.md#statement-lines-share-an-id", idx.conflicts),
 		idx.batchProblems())
-	return problems, len(cells) > 0
+	if len(cells) > 0 {
+		causes = append(causes, sentinel.ErrUnclassifiedLines)
+	}
+	return problems, causes
 }
 
-// unmatchedLines returns the lines that matched no step. In a file that includes our payments' keys, a line without a
-// key is considered unrelated, such as a fee or a manual payment. In any other file, every line must be accounted for
-// by its ID, because a duplicate payment would have no key either.
-func (idx *statementIndex) unmatchedLines(
-	fileHasKeys func(StatementLine) bool,
-) (unexplained []Discrepancy, unrelated []StatementLine) {
+// unmatchedLines returns the lines that matched no step. Every line that may be a payment is unexplained, unless the
+// caller has ignored it. A return without a key is unrelated if the payments in its file have keys, because all
+// incoming money looks like that.
+func (idx *statementIndex) unmatchedLines() (unexplained []Discrepancy, unrelated []StatementLine) {
 	type booking struct{ reference, id string }
 	seen := map[booking]bool{}
-	inBatch := idx.unclearBatchLines()
+	inBatch, lacksKeys := idx.unclearBatchLines(), idx.filesWithoutKeys()
 	for i, line := range idx.lines {
 		// Declines, ignored lines, titles and footers are not payments, so they do not need a matching record.
 		if idx.flags[i].matched || line.Status == LineDeclined || line.Status == LineIgnored ||
@@ -351,11 +340,10 @@ func (idx *statementIndex) unmatchedLines(
 		b := booking{strings.ToLower(line.Reference), normalizeID(line.ID)}
 		switch {
 		case inBatch[int32(i)]: // unclearLineProblems reports it.
-		case !idx.flags[i].hasKey && !idx.flags[i].mentionsID && fileHasKeys(line):
+		case !idx.flags[i].hasKey &&
+			(line.metadata().hasIgnoredCell || line.Status == LineReturned && !lacksKeys[line.File]):
 			unrelated = append(unrelated, line)
-		// The line may be ours, but we cannot tell whether it is a payment. unclearLineProblems asks the caller to
-		// classify it.
-		case line.Status == lineUnclassified:
+		case line.Status == lineUnclassified: // It may be a payment, so unclearLineProblems asks the caller.
 			idx.unclassified[int32(i)] = true
 		// Report each booking once, even if several exports contain it. Lines without an ID are always reported,
 		// because each could be a separate booking.
@@ -367,13 +355,16 @@ func (idx *statementIndex) unmatchedLines(
 	return unexplained, unrelated
 }
 
-// filesWithKeys returns the files with at least one reference that is recognizable as a key by its format alone.
-func (idx *statementIndex) filesWithKeys() map[string]bool {
-	files := map[string]bool{}
+// filesWithoutKeys returns the files that have no reference column, or in which most payments have no key.
+func (idx *statementIndex) filesWithoutKeys() map[string]bool {
+	files, keyedMinusOthers := map[string]bool{}, map[string]int{}
 	for i, line := range idx.lines {
-		if idx.flags[i].hasKey && !files[line.File] && containsDownstreamKey(line.Reference) {
-			files[line.File] = true
+		if idx.flags[i].hasKey {
+			keyedMinusOthers[line.File]++
+		} else if line.Status == LinePaid {
+			keyedMinusOthers[line.File]--
 		}
+		files[line.File] = keyedMinusOthers[line.File] < 0 || line.metadata().lacksReferences
 	}
 	return files
 }

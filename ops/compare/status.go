@@ -16,9 +16,9 @@ import (
 
 const wildcardValue = "*"
 
+// These patterns only ever make the caller classify a value. They never show that a line is paid or final.
 var (
-	// These patterns match the usual names of columns that can indicate a decline or a return. Values in such columns
-	// must be classified even if the caller forgot to list the column.
+	// The usual names of columns that can indicate a decline or a return, which the caller may have forgotten to list.
 	statusColumnPattern = regexp.MustCompile(
 		`^((transaction(al)?|payment|payout|refund|transfer|record|row|action)[ _]?)?` +
 			`(status|state|result|type|event code|direction|reporting_category|cdtdbtind|` +
@@ -34,36 +34,55 @@ var (
 // statusRules holds the caller's statuses by folded column and value.
 type statusRules map[string]map[string]LineStatus
 
-func parseStatusRules(statuses map[string]LineStatus) (statusRules, error) {
-	rules := statusRules{}
-	for cell, status := range statuses {
-		column, value, ok := strings.Cut(cell, "=")
-		column, value = csvtable.Fold(column), foldValue(value)
-		other, repeated := rules[column][value]
-		switch {
-		case !ok || column == "" || repeated && other != status:
-			return nil, fmt.Errorf("compare: %q must be a unique column=value pair, such as status=paid", cell)
-		case value == wildcardValue && (status != LinePaid || strings.HasSuffix(column, "status")):
-			return nil, fmt.Errorf("compare: %q could hide a failed or duplicate payment; list each value", cell)
-		case status == LineIgnored && isFailureStatusText(column, value):
-			return nil, fmt.Errorf("compare: ignoring %q could hide a failure; mark it declined or returned", cell)
-		case rules[column] == nil:
-			rules[column] = map[string]LineStatus{}
-		}
-		rules[column][value] = status
+// addRule adds a column=value pair of the caller's, and returns its folded parts.
+func (s *statementReader) addRule(cell string, status LineStatus) (column, value string, _ error) {
+	column, value, ok := strings.Cut(cell, "=")
+	column, value = csvtable.Fold(column), foldValue(value)
+	other, repeated := s.statuses[column][value]
+	matchesAll := value != "" && strings.Trim(value, "* ") == ""
+	switch {
+	case !ok || column == "" || repeated && other != status:
+		return "", "", fmt.Errorf("compare: %q must be a unique column=value pair, such as status=paid", cell)
+	case matchesAll && (status != LinePaid || strings.HasSuffix(column, "status")):
+		return "", "", fmt.Errorf("compare: %q could hide a failed or duplicate payment; list each value", cell)
+	case status == LineIgnored && isFailureStatusText(column, value):
+		return "", "", fmt.Errorf("compare: ignoring %q could hide a failure; mark it declined or returned", cell)
+	case s.statuses[column] == nil:
+		s.statuses[column] = map[string]LineStatus{}
 	}
-	return rules, nil
+	s.statuses[column][value] = status
+	if status != LineIgnored {
+		s.classifiedColumns[column] = true
+		return column, value, nil
+	}
+	pattern := strings.ReplaceAll(regexp.QuoteMeta(strings.ToValidUTF8(value, "\uFFFD")), `\*`, ".*")
+	s.ignorePatterns[column] = append(s.ignorePatterns[column], regexp.MustCompile("^"+pattern+"$"))
+	return column, value, nil
+}
+
+func (s *statementReader) addRules(c StatementColumns) error {
+	for cell, status := range c.Statuses {
+		if _, _, err := s.addRule(cell, status); err != nil {
+			return err
+		}
+	}
+	for _, cell := range c.Final {
+		column, value, err := s.addRule(cell, LinePaid)
+		if err != nil || value == "" || value == wildcardValue {
+			return fmt.Errorf("compare: %q cannot prove a payment; name a value that only final payments have", cell)
+		}
+		s.finalValues[column] = append(s.finalValues[column], value)
+	}
+	return nil
 }
 
 func foldValue(cell string) string { return trimSpreadsheetMarks(csvtable.Fold(cell)) }
 
-// listAnyValue reports whether the rules have more than wildcards, which say nothing about a line.
-func (r statusRules) listAnyValue() bool {
-	for _, values := range r {
-		for value := range values {
-			if value != wildcardValue {
-				return true
-			}
+// listAnyValue reports whether the classified columns have more than wildcards, which say nothing about a line.
+func (s *statementReader) listAnyValue() bool {
+	for column := range s.classifiedColumns {
+		if _, hasWildcard := s.statuses[column][wildcardValue]; !hasWildcard || len(s.statuses[column]) > 1 {
+			return true
 		}
 	}
 	return false
@@ -167,39 +186,59 @@ func (s *statementReader) checkStatusEncoding(cells []string) error {
 func (s *statementReader) classifyRow(line *StatementLine, meta *sharedLineMetadata, cells []string) []string {
 	var byStatus [lineTitleOrFooter]string
 	stableCells := slices.Clone(cells)
-	mayHaveFailed := false
+	mayHaveFailed, finalCells := false, 0
 	for i, cell := range cells {
+		column := s.header[i]
+		meta.hasIgnoredCell = meta.hasIgnoredCell || s.ignores(column, cell, line.Reference)
 		if !s.needsStatus[i] {
 			meta.unlistedSigns += s.signOfCheckedAmount(i, cell)
 			continue
 		}
-		column := s.header[i]
 		value, status := s.statuses.statusOf(column, cell)
 		description := strconv.Quote(column+"="+value) + "\n"
 		if s.hasOptionalSign[i] && isKnownSign(value) {
 			meta.unlistedSigns += description
 			continue
 		}
-		if s.hasOptionalSign[i] && strings.ContainsAny(cell, nonzeroDigits) {
-			meta.hasUnclearSign = true
-		}
+		meta.hasUnclearSign = meta.hasUnclearSign || s.hasOptionalSign[i] && strings.ContainsAny(cell, nonzeroDigits)
 		if value == wildcardValue {
-			stableCells[i] = ""
+			stableCells[i], meta.hasWildcard = "", true
+		}
+		if slices.Contains(s.finalValues[column], value) {
+			finalCells++
 		}
 		line.Status = max(line.Status, status)
 		byStatus[status] += description
 		mayHaveFailed = mayHaveFailed || status == LineDeclined || status == LineReturned ||
 			status == lineUnclassified && cell != "" && (isOutcomeColumn(column) || isFailureStatusText(column, value))
 	}
-	if byStatus[LineIgnored] != "" && !mayHaveFailed {
+	if meta.hasIgnoredCell && !mayHaveFailed {
 		line.Status = LineIgnored // The caller does not have to classify a fee's other cells, such as its amount.
 	}
-	if line.Status == LinePaid && len(s.statuses) == 0 && len(s.header) > s.identifyingColumns {
-		line.Status = lineUnclassified // Any of the other columns could hold the line's status.
+	if line.Status == LinePaid && len(s.classifiedColumns) == 0 && slices.ContainsFunc(s.header, s.mayHoldStatus) {
+		line.Status = lineUnclassified
 		byStatus[lineUnclassified] = "the column that shows a line's status or amount\n"
 	}
+	meta.isFinal = line.Status == LinePaid && finalCells > 0 && finalCells == len(s.finalValues)
 	meta.statusCells = byStatus[line.Status]
 	return stableCells
+}
+
+func (s *statementReader) mayHoldStatus(column string) bool {
+	return column == "" || column != s.referenceColumn && column != s.idColumn
+}
+
+// ignores reports whether the caller has excluded a cell. A pattern spares a line whose reference is a downstream key,
+// because a word such as "fee" can occur in a key by chance.
+func (s *statementReader) ignores(column, cell, reference string) bool {
+	if s.ignorePatterns[column] == nil {
+		return false
+	}
+	_, status := s.statuses.statusOf(column, cell)
+	value := foldValue(cell)
+	matches := func(pattern *regexp.Regexp) bool { return pattern.MatchString(value) }
+	return status == LineIgnored ||
+		slices.ContainsFunc(s.ignorePatterns[column], matches) && !containsDownstreamKey(reference)
 }
 
 // signOfCheckedAmount describes the sign of a cell in the column of an [AmountCheck], and returns "" for any other. The

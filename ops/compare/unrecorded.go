@@ -2,9 +2,9 @@ package compare
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 
+	"github.com/claimonce/claimonce/internal/sentinel"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -13,59 +13,66 @@ import (
 
 // An unrecordedPayment is the only payment of a step that its record does not show as completed.
 type unrecordedPayment struct {
-	step        *stepWithStatementLines
-	line        int32
-	unexpected  bool // The record shows the step as unpaid, rather than as unknown.
-	hasFailure  bool // The step also has a declined or returned line.
-	amountIsOff bool // The amount is wrong or could not be checked.
-	isPending   bool // No line shows the payment as final.
+	step       *stepWithStatementLines
+	line       int32
+	unexpected bool   // The record shows the step as unpaid, rather than as unknown.
+	doubt      string // why the step's own lines don't prove the payment
 }
 
 // compareOnlyPayment compares a step with its only payment. The lines are all of the step's lines.
 func (c *statementComparer) compareOnlyPayment(s *stepWithStatementLines, lines []int32, summary stepPaymentSummary) {
 	paid := summary.paid[0]
-	line := lines[slices.IndexFunc(lines, func(i int32) bool { return c.Lines[i] == paid })]
+	// Prefer the final stage of the payment, because that is the line that an operator has to confirm.
+	at := slices.IndexFunc(lines, func(i int32) bool { return c.Lines[i].metadata().isFinal })
+	line := lines[max(at, slices.IndexFunc(lines, func(i int32) bool { return c.Lines[i] == paid }))]
 	flags := &c.index.flags[line]
 	flags.paysSeveralSteps, flags.paysStep = flags.paysStep, true
-	amountIsRight := c.checkAmount(s, lines, paid)
-	unexpected := s.expected == noEffect || c.index.containsLine(s.replacedKeyLines, paid)
+	amount := c.checkAmount(s, lines, paid)
+	unexpected := s.Expected == noEffect || c.index.containsLine(s.replacedKeyLines, paid)
 	switch {
-	case unexpected, s.expected == effectUnknown:
-		isPending := !slices.ContainsFunc(lines, func(i int32) bool { return c.Lines[i].isFinalPayment() })
-		c.unrecorded = append(c.unrecorded,
-			unrecordedPayment{s, line, unexpected, len(summary.failed) > 0, !amountIsRight, isPending})
+	case unexpected, s.Expected == effectUnknown:
+		c.unrecorded = append(c.unrecorded, unrecordedPayment{s, line, unexpected, c.doubtAboutLines(lines, amount)})
 		return
-	case s.providerID == "" || paid.ID == "":
-	case paid.idEquals(s.providerID):
+	case s.ProviderID == "" || paid.ID == "":
+	case paid.idEquals(s.ProviderID):
 		c.idMatches++
-		c.respellsIDs = c.respellsIDs || paid.ID != s.providerID
+		c.respellsIDs = c.respellsIDs || paid.ID != s.ProviderID
 	default: // The IDs differ, so the recorded payment is presumably in an earlier or later statement.
-		c.idMismatches.add(idMismatch{s.key, s.step, s.providerID, line})
+		c.idMismatches.add(idMismatch{s.Key, s.Step, s.ProviderID, line})
 		return
 	}
-	if amountIsRight {
+	if amount != amountIsOff {
 		c.markMatched(s)
 	}
 }
 
-// pendingPattern matches the usual statuses of a payment that can still fail, in sharedLineMetadata.statusCells.
-// It also matches a wildcard in such a column, which hides the status.
-var pendingPattern = regexp.MustCompile(
-	`(state|result)=\*|=([^\n]*[^a-z])?pend|=[^\n]*` +
-		`(pdng|processing|progress|transit|submitted|queued|scheduled|initiated|requires|unclaimed|vorgemerkt|attente)`)
-
-func (l StatementLine) isFinalPayment() bool {
-	return l.Status == LinePaid && !pendingPattern.MatchString(l.metadata().statusCells)
+// doubtAboutLines returns the reason why a step's lines don't prove its payment, or "" if they do. Only the caller
+// knows which values are final, and an operation would complete unpaid if its recorded payment failed later.
+func (c *statementComparer) doubtAboutLines(lines []int32, amount amountVerdict) string {
+	anyLine := func(has func(StatementLine) bool) bool {
+		return slices.ContainsFunc(lines, func(i int32) bool { return has(c.Lines[i]) })
+	}
+	switch {
+	case anyLine(func(l StatementLine) bool { return l.Status != LinePaid }):
+		return "the step also has a declined or returned line"
+	case !anyLine(func(l StatementLine) bool { return l.metadata().isFinal }):
+		return "the payment is not shown as final, so it may still fail"
+	case anyLine(func(l StatementLine) bool { return l.metadata().hasWildcard }):
+		return `"*" hides a value of the line that may show a failure, so list each value`
+	case amount == amountIsOff, amount == amountIsAbsent && !c.Amount.Optional: // It may be a fee with the same key.
+		return "the line's amount was not confirmed"
+	}
+	return ""
 }
 
 // reportUnrecordedPayments must be called after all other discrepancies of steps have been reported.
 func (c *statementComparer) reportUnrecordedPayments() {
 	// Every step in an outage can be unrecorded, so sort them instead of counting their keys in a map.
 	slices.SortFunc(c.unrecorded, func(a, b unrecordedPayment) int {
-		return cmp.Or(cmp.Compare(a.step.key.Tenant, b.step.key.Tenant), cmp.Compare(a.step.key.ID, b.step.key.ID))
+		return cmp.Or(cmp.Compare(a.step.Key.Tenant, b.step.Key.Tenant), cmp.Compare(a.step.Key.ID, b.step.Key.ID))
 	})
 	hasKey := func(i int, key store.Key) bool {
-		return i >= 0 && i < len(c.unrecorded) && c.unrecorded[i].step.key == key
+		return i >= 0 && i < len(c.unrecorded) && c.unrecorded[i].step.Key == key
 	}
 	hasDiscrepancy := map[store.Key]bool{}
 	for _, d := range c.result.Discrepancies {
@@ -101,14 +108,10 @@ func (c *statementComparer) doubtAbout(p unrecordedPayment, hasOtherFinding bool
 	line, flags := c.Lines[p.line], c.index.flags[p.line]
 	id := searchTokenOfID(line.ID)
 	switch {
-	case p.hasFailure:
-		return "the step also has a declined or returned line"
-	case p.isPending: // If it has failed since the download, the operation would complete unpaid.
-		return "the payment may be only pending"
-	case len(c.Steps) > 0 && !includesStep(c.Steps, p.step.step): // Its amount was not checked either.
+	case len(c.Steps) > 0 && !includesStep(c.Steps, p.step.Step):
 		return "the step is not one of those to compare"
-	case p.amountIsOff: // The line may be something else with the same reference, such as a fee.
-		return "the line's amount was not confirmed"
+	case p.doubt != "":
+		return p.doubt
 	case hasOtherFinding: // A resumed handler would repeat a later step that is paid but not recorded.
 		return "the operation has another finding"
 	case !flags.hasKey || !slices.Contains(directlyMatchedLines(p.step.lines), p.line):
@@ -119,6 +122,10 @@ func (c *statementComparer) doubtAbout(p unrecordedPayment, hasOtherFinding bool
 		return "the line or its id also belongs to another step"
 	case c.respellsIDs:
 		return "the statement spells ids differently from the records"
+	case c.idMatches == 0 && c.idMismatches.count > 0:
+		return "the id column contradicts the record of a completed step, so check which column holds the ids"
+	case c.idMatches == 0 && !c.IDsVerified:
+		return sentinel.UnconfirmedIDs
 	}
 	return ""
 }

@@ -1,6 +1,7 @@
 package compare_test
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -9,10 +10,27 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
+// readAsFinal reads the fixture's lines from a file, because only a file can show that a payment is final.
+func (d *fixture) readAsFinal() {
+	text := "id,reference,status\n"
+	for _, line := range d.Lines {
+		text += fmt.Sprintf("%s,%s,%d\n", line.ID, line.Reference, line.Status)
+	}
+	d.Lines = must(compare.ReadStatement("bank.csv", strings.NewReader(text), compare.StatementColumns{
+		Reference: "reference", ID: "id", Final: []string{fmt.Sprint("status=", compare.LinePaid)},
+		Statuses: map[string]compare.LineStatus{fmt.Sprint("status=", compare.LineDeclined): compare.LineDeclined},
+	}))
+}
+
 func TestUnrecordedPaymentSaysWhyItsLineIsNotProof(t *testing.T) {
 	t.Parallel()
 	for want, change := range map[string]func(d *fixture){
-		"": func(*fixture) {},
+		"":                            func(*fixture) {},
+		"confirms that the id column": func(d *fixture) { d.IDsVerified = false },
+		"contradicts": func(d *fixture) {
+			d.refund("b", d.book)
+			d.Lines[1].ID = "txn_2"
+		},
 		"declined or returned": func(d *fixture) {
 			declined := compare.StatementLine{Reference: d.Lines[0].Reference, ID: "re_9", Status: compare.LineDeclined}
 			d.blind = true
@@ -41,7 +59,7 @@ func TestUnrecordedPaymentSaysWhyItsLineIsNotProof(t *testing.T) {
 			d.refund("b", d.book)
 			d.Lines[1].ID = strings.ToUpper(d.Lines[1].ID)
 		},
-		"only pending": func(d *fixture) {
+		"not shown as final": func(d *fixture) {
 			d.scope.Tenant, d.Tenant = "acme", "acme"
 			row := d.payWithLabels("a", "pay", map[string]string{"amount": "10"}, errLost) + "10.00"
 			d.readAmounts(strings.Replace(row, ";paid;", ";Pending;", 1))
@@ -58,7 +76,11 @@ func TestUnrecordedPaymentSaysWhyItsLineIsNotProof(t *testing.T) {
 		t.Run(want, func(t *testing.T) {
 			withFixture(t, func(d *fixture) {
 				d.refund("a", d.booksAnd(errLost))
+				d.IDsVerified, d.Amount.Optional = true, true
 				change(d)
+				if d.Amount.Label == "" {
+					d.readAsFinal()
+				}
 				found := d.compare()
 				all := slices.Concat(found.Unresolved, found.Discrepancies)
 				if len(all) == 0 || !strings.Contains(all[0].Detail, want) || want == "" && all[0].Detail != "" {

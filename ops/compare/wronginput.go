@@ -26,7 +26,7 @@ func (c *statementComparer) reportIDMismatches() (problems []string) {
 			"or omit the ID column and use exports that don't overlap"}
 	}
 	for _, m := range c.idMismatches.all() {
-		s := stepWithStatementLines{key: m.Key, step: m.Step, providerID: m.RecordedID}
+		s := stepWithStatementLines{Key: m.Key, Step: m.Step, ProviderID: m.RecordedID}
 		c.addDiscrepancy(Duplicate, &s, []StatementLine{c.Lines[m.Line]})
 	}
 	return nil

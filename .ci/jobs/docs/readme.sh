@@ -15,7 +15,7 @@ docs_readme() {
 
 statement_shows_second_payment() {
   timeout 300 go run ./examples/oncall -statement >"$RUN_DIR/statement.out" <<'END'
-claimonce compare -o refund --step pay-back --paid Type=refund --paid Amount=negative statement.csv ||
+claimonce compare -o refund --step pay-back --paid Type=refund --ignore Type=fee statement.csv ||
   echo "exit $?"
 END
   cat "$RUN_DIR/statement.out"

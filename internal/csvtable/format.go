@@ -1,30 +1,16 @@
-package compare
+package csvtable
 
 import (
 	"fmt"
-	"io"
 	"regexp"
 )
 
 // This file recognizes the other formats in which banks offer statements, so that the error can ask for CSV.
 
-// A startRecorder keeps the start of the text that is read through it.
-type startRecorder struct {
-	r    io.Reader
-	text []byte
-}
-
-// Read implements [io.Reader].
-func (s *startRecorder) Read(p []byte) (int, error) {
-	const maxRecorded = 1 << 10
-	n, err := s.r.Read(p)
-	s.text = append(s.text, p[:min(n, maxRecorded-len(s.text))]...)
-	return n, err
-}
-
 // checkFormat returns an error if start is the start of a file in a known format other than CSV. Call it only for a
 // file in which no header was found, because the title of a CSV file could be anything.
 func checkFormat(start []byte) error {
+	start = start[:min(len(start), 1<<10)]
 	const blank = `^[\x{FEFF}\s]*`
 	for _, format := range []struct{ name, pattern string }{
 		{"MT940", `(?m)^:20:|` + blank + `\{1:`},
@@ -37,7 +23,7 @@ func checkFormat(start []byte) error {
 		{"an Excel workbook or a ZIP archive", `^PK\x03\x04`},
 	} {
 		if regexp.MustCompile(format.pattern).Match(start) {
-			return fmt.Errorf("the file is %s, but only CSV can be read; download the statement as CSV", format.name)
+			return fmt.Errorf("the file is %s, but only CSV can be read; download it as CSV", format.name)
 		}
 	}
 	return nil
