@@ -14,7 +14,8 @@ import (
 // unitPattern matches the end of a name in --amount. Any other slash is part of the name, as in "Debit/Credit".
 var unitPattern = regexp.MustCompile(`/(\d+|[.,])$`)
 
-// parseAmountFlag parses --amount, which has the form COLUMN[/UNIT]=LABEL[/UNIT]. A unit is a divisor or a decimal mark.
+// parseAmountFlag parses --amount, which has the form COLUMN[/UNIT]=LABEL[/UNIT]. A unit is a divisor or a decimal
+// mark.
 func (c *compareCmd) parseAmountFlag() error {
 	column, label, _ := strings.Cut(c.amount, "=")
 	left, err := parseAmountSide(norm.NFC.String(column))

@@ -83,8 +83,9 @@ func layouts() []layout {
 	return []layout{
 		{
 			"testdata/statements/french-debit-credit.csv",
-			"--reference Référence --id N°~opération --final État=Exécuté --paid État=En~cours --amount Débit=cents/100 " +
-				"--final Débit=positive --paid Crédit= --returned Crédit=positive --ignore Libellé=PRLV~*",
+			"--reference Référence --id N°~opération --final État=Exécuté --paid État=En~cours " +
+				"--final Débit=positive --paid Crédit= --returned Crédit=positive " +
+				"--amount Débit=cents/100 --ignore Libellé=PRLV~*",
 			"Exécuté;12,50;", []string{"En cours;12,50;", "Rejeté;12,50;", "Exécuté;;12,50", "Exécuté;0,35;"},
 		},
 		{
@@ -112,7 +113,8 @@ func layouts() []layout {
 		},
 		{
 			"testdata/statements/two-statuses.csv", twoStatusesFlags,
-			"settled,eur,12.50", []string{"open,eur,12.50", "FAILED,eur,12.50", "settled,jpy,12.5", "settled,eur,-12.50"},
+			"settled,eur,12.50",
+			[]string{"open,eur,12.50", "FAILED,eur,12.50", "settled,jpy,12.5", "settled,eur,-12.50"},
 		},
 	}
 }
@@ -145,7 +147,8 @@ func TestCompareSaysWhyAStatementProvesNothing(t *testing.T) {
 }
 
 func TestOrdinaryNightlyComparisonSucceeds(t *testing.T) {
-	text := readFile(t, "testdata/statements/two-statuses.csv") + "txn_7,7700000002,Rent 1/2000,transfer,sent,,eur,900\n"
+	text := readFile(t, "testdata/statements/two-statuses.csv") +
+		"txn_7,7700000002,Rent 1/2000,transfer,sent,,eur,900\n"
 	withRefunds(t, func(t *testing.T, h *harness, load func(text, value string)) {
 		h.exec("erase a2 -o refund --reason ticket --yes", exitOK)
 		load(text, "open,eur,12.50")

@@ -101,9 +101,12 @@ func TestCompareReportsEveryPaymentThatIsNeitherMatchedNorIgnored(t *testing.T) 
 		{"other business", payroll, nightly + ignore, exitOK, "1 line excluded by --ignore"},
 		{"other business after a restore", payroll, restored + ignore, exitOK, "a\nb\nc\n"},
 		{"incoming money", allPaid + "9,invoice 7,returned,\n", nightly, exitOK, "line 5"},
-		{"a pattern spares keys", allPaid + "9,<a>,paid,\n", nightly + " --ignore reference=*-*", exitDiscrepancies, "dup"},
+		{
+			"a pattern spares keys", allPaid + "9,<a>,paid,\n", nightly + " --ignore reference=*-*",
+			exitDiscrepancies, "duplicate ",
+		},
 		{"a pattern for everything", manual, nightly + " --ignore reference=**", exitFailed, "list each value"},
-		{"only --ignore", "id,reference,Stand,note\n" + rowA + rowsBC, twoDays + ignore, exitRejected, "the column that"},
+		{"only --ignore", "id,reference,Stand,note\n" + rowA + rowsBC, twoDays + ignore, exitRejected, "the column"},
 	})
 }
 

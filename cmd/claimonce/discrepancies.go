@@ -75,11 +75,12 @@ func (c *compareCmd) printComparison(result compare.Comparison, complete bool) e
 }
 
 func noDiscrepanciesText(result compare.Comparison) string {
-	if result.Unchecked > 0 {
-		return fmt.Sprintf("No discrepancies, but %s could not be checked.", pluralize(result.Unchecked, "step"))
-	}
-	if result.UncheckedAmounts > 0 {
-		return fmt.Sprintf("No discrepancies, but %s could not be checked.", pluralize(result.UncheckedAmounts, "amount"))
+	const partly = "No discrepancies, but %s could not be checked."
+	switch {
+	case result.Unchecked > 0:
+		return fmt.Sprintf(partly, pluralize(result.Unchecked, "step"))
+	case result.UncheckedAmounts > 0:
+		return fmt.Sprintf(partly, pluralize(result.UncheckedAmounts, "amount"))
 	}
 	return "No discrepancies."
 }

@@ -175,7 +175,8 @@ func theFullStepNameShowsWhatVoidMissed(d *drill) {
 
 	d.exportStatement(b)
 	wantTexts(d.t, d.runMatching("compare", exitDiscrepancies), "\nno_record")
-	wantTexts(d.t, d.runMatching("compare", exitDiscrepancies, "--without-amount", "--step", step), "\nunexpected", "missed")
+	wantTexts(d.t, d.runMatching("compare", exitDiscrepancies, "--without-amount", "--step", step),
+		"\nunexpected", "missed")
 	d.exec("resolve missed -o refund -t acme --skip-steps --reason booked --apply", exitOK)
 	d.drainQueue()
 	d.wantState(keyOf("missed"), store.StateCompleted)

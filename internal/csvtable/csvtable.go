@@ -6,7 +6,6 @@ package csvtable
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"encoding/csv"
 	"errors"
 	"fmt"
@@ -69,8 +68,9 @@ func ReadUntrimmed(r io.Reader, columns []string, row func(number int, cells []s
 // The callback receives all cells of each line along with the folded header, which is nil for title lines. A line
 // below the header may have fewer cells than the header, but never more. Rows from the same export share one header
 // slice, and each appended export gets a new one. A file that may have been truncated mid-row is rejected.
+// If the file has another well-known format, the error names it and does not match [ErrNoHeader].
 func ReadWithTitlesAndFooters(r io.Reader, columns []string, row func(number int, header, cells []string) error) error {
-	p := &parser{columns: columns}
+	p := &parser{columns: columns, namesOtherFormats: true}
 	wholeRow := true
 	p.onRow = func(number int, record []string) error {
 		width := len(p.header)
@@ -116,11 +116,11 @@ func (p *parser) readFile(text io.Reader) error {
 		return err
 	}
 	if err := CheckEncoding(start); err != nil {
-		return cmp.Or(checkFormat(start), err)
+		return p.explainUnreadable(start, err)
 	}
 	header, err := findHeader(string(start), p.columns)
 	if err != nil {
-		return cmp.Or(checkFormat(start), err)
+		return p.explainUnreadable(start, err)
 	}
 	p.separator = string(header.separator)
 	for line := range strings.Lines(string(start[:header.offset])) {
@@ -205,6 +205,8 @@ type parser struct {
 	separator  string
 	titleLines int
 	onRow      func(number int, cells []string) error
+
+	namesOtherFormats bool // See explainUnreadable.
 
 	header  []string // most recent header, folded
 	indexes []int    // index of each requested column in header

@@ -7,9 +7,12 @@ import (
 
 // This file recognizes the other formats in which banks offer statements, so that the error can ask for CSV.
 
-// checkFormat returns an error if start is the start of a file in a known format other than CSV. Call it only for a
-// file in which no header was found, because the title of a CSV file could be anything.
-func checkFormat(start []byte) error {
+// explainUnreadable names the file's format if it is a known one other than CSV, and otherwise returns err. Call it
+// only for a file in which no header was found, because the title of a CSV file could be anything.
+func (p *parser) explainUnreadable(start []byte, err error) error {
+	if !p.namesOtherFormats { // The caller may accept a plain list, whose first line could be anything too.
+		return err
+	}
 	start = start[:min(len(start), 1<<10)]
 	const blank = `^[\x{FEFF}\s]*`
 	for _, format := range []struct{ name, pattern string }{
@@ -26,5 +29,5 @@ func checkFormat(start []byte) error {
 			return fmt.Errorf("the file is %s, but only CSV can be read; download it as CSV", format.name)
 		}
 	}
-	return nil
+	return err
 }

@@ -27,7 +27,7 @@ type AmountCheck struct {
 	// of those make a major unit: 100 for cents. Zero means a decimal number. One divisor cannot convert currencies
 	// with different numbers of decimals, so those make the comparison inconclusive.
 	LabelDivisor, ColumnDivisor int64
-	// LabelMark and ColumnMark are the decimal marks, '.' or ','. They are needed only if every amount looks like 4.200.
+	// LabelMark and ColumnMark are the decimal marks, '.' or ','. Set them only if every amount looks like 4.200.
 	LabelMark, ColumnMark byte
 }
 

@@ -8,9 +8,6 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file is the part of Run that finds missing payments: a record says that a step took effect, but the provider's
-// statement has no line for it.
-
 // A stepMissingFromStatement is a candidate for a [Missing] discrepancy. A step from another day, or one that calls
 // another provider, is not expected to have a line. Unless the caller specifies the statement's period and steps, they
 // are inferred from the matching lines, so candidates cannot be evaluated until the scan ends. The fields are packed to

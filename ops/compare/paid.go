@@ -8,10 +8,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 )
 
-// This file supports recovery from lost records, for example after restoring a backup. It works out from the providers'
-// statements which operations were paid, so that an operator can import those as completed before a redelivery pays
-// them again. That is possible because each step derives its idempotency key from the operation's key and its own name.
-// A step is booked if a statement has a payment with that key.
+// This file works out which operations were paid after their records have been lost, so that an operator can import
+// them before a redelivery pays them again. A step is booked if a statement has a payment with its downstream key.
 
 // A RequestedOperation is an operation that a producer has asked for.
 type RequestedOperation struct {

@@ -8,9 +8,8 @@ import (
 	"unicode"
 )
 
-// This file finds keys and IDs in the free text of a provider's statement, so that its lines can be matched to records.
-// A downstream key is the idempotency key that the provider was given, in the form of a version 4 UUID. An ID is the
-// provider's own identifier for a payment. Banks truncate and reformat both, so they are compared as normalized tokens.
+// This file finds downstream keys, which are version 4 UUIDs, and the provider's IDs in the free text of a statement.
+// Banks truncate and reformat both, so they are compared as normalized tokens.
 
 const (
 	// keyPrefixDigits is the number of leading hex digits of a key that are compared. They contain 60 random bits, so
@@ -133,12 +132,17 @@ func normalizeID(id string) string {
 }
 
 // trimSpreadsheetMarks removes the characters that exports add to keep a spreadsheet from rounding an ID: a backtick
-// (WeChat Pay), an apostrophe, a tab, or a formula such as ="123".
+// (WeChat Pay), an apostrophe, a tab, or a formula such as ="123". It also narrows full-width digits.
 func trimSpreadsheetMarks(cell string) string {
 	if quoted, ok := strings.CutPrefix(cell, `="`); ok {
 		cell = strings.TrimSuffix(quoted, `"`)
 	}
-	return strings.Trim(cell, "`'\t ")
+	return strings.Map(func(r rune) rune {
+		if r >= '０' && r <= '９' {
+			return r - '０' + '0'
+		}
+		return r
+	}, strings.Trim(cell, "`'\t "))
 }
 
 func isNumber(text string) bool { return text != "" && strings.Trim(text, decimalDigits) == "" }

@@ -12,7 +12,7 @@ func TestReadStatementRemovesSpreadsheetMarksFromIDs(t *testing.T) {
 	t.Parallel()
 	for cell, want := range map[string]string{
 		"`70000001": "70000001", "'70000001": "70000001", "'70000001'": "70000001", "\t70000001": "70000001",
-		`"=""70000001"""`: "70000001", `="70000001"`: "70000001", "`": "", "cmVfMQ==": "cmVfMQ==",
+		`"=""70000001"""`: "70000001", `="70000001"`: "70000001", "`": "", "cmVfMQ==": "cmVfMQ==", "７０": "70",
 	} {
 		text := strings.NewReader("id,note\n" + cell + ",refund\n")
 		lines, err := compare.ReadStatement("bank.csv", text, compare.StatementColumns{ID: "id"})

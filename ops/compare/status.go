@@ -80,12 +80,10 @@ func foldValue(cell string) string { return trimSpreadsheetMarks(csvtable.Fold(c
 
 // listAnyValue reports whether the classified columns have more than wildcards, which say nothing about a line.
 func (s *statementReader) listAnyValue() bool {
-	for column := range s.classifiedColumns {
-		if _, hasWildcard := s.statuses[column][wildcardValue]; !hasWildcard || len(s.statuses[column]) > 1 {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.requiredColumns, func(column string) bool {
+		_, hasWildcard := s.statuses[column][wildcardValue]
+		return s.classifiedColumns[column] && (!hasWildcard || len(s.statuses[column]) > 1)
+	})
 }
 
 func (r statusRules) listASign(column string) bool {

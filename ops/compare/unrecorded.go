@@ -22,15 +22,18 @@ type unrecordedPayment struct {
 // compareOnlyPayment compares a step with its only payment. The lines are all of the step's lines.
 func (c *statementComparer) compareOnlyPayment(s *stepWithStatementLines, lines []int32, summary stepPaymentSummary) {
 	paid := summary.paid[0]
-	// Prefer the final stage of the payment, because that is the line that an operator has to confirm.
-	at := slices.IndexFunc(lines, func(i int32) bool { return c.Lines[i].metadata().isFinal })
-	line := lines[max(at, slices.IndexFunc(lines, func(i int32) bool { return c.Lines[i] == paid }))]
+	first := slices.IndexFunc(lines, func(i int32) bool { return c.Lines[i] == paid })
+	final := slices.IndexFunc(lines, func(i int32) bool { return c.Lines[i].metadata().isFinal })
+	line := lines[max(first, final)] // An operator has to confirm the final stage of the payment, if there is one.
 	flags := &c.index.flags[line]
 	flags.paysSeveralSteps, flags.paysStep = flags.paysStep, true
 	amount := c.checkAmount(s, lines, paid)
-	unexpected := s.Expected == noEffect || c.index.containsLine(s.replacedKeyLines, paid)
+	unexpected := s.Expected == noEffect || slices.Contains(s.replacedKeyLines, lines[first])
 	switch {
 	case unexpected, s.Expected == effectUnknown:
+		if unexpected {
+			c.unexpectedCount++
+		}
 		c.unrecorded = append(c.unrecorded, unrecordedPayment{s, line, unexpected, c.doubtAboutLines(lines, amount)})
 		return
 	case s.ProviderID == "" || paid.ID == "":
@@ -78,7 +81,9 @@ func (c *statementComparer) reportUnrecordedPayments() {
 	for _, d := range c.result.Discrepancies {
 		hasDiscrepancy[d.Key] = true
 	}
-	c.growResultForUnrecorded()
+	// Allocate once, because growing a long slice briefly takes twice its size.
+	c.result.Discrepancies = slices.Grow(c.result.Discrepancies, c.unexpectedCount)
+	c.result.Unresolved = slices.Grow(c.result.Unresolved, len(c.unrecorded)-c.unexpectedCount)
 	for i, p := range c.unrecorded {
 		d := p.step.toDiscrepancy("", c.Lines[p.line:p.line+1:p.line+1])
 		d.Detail = c.doubtAbout(p, hasDiscrepancy[d.Key] || hasKey(i-1, d.Key) || hasKey(i+1, d.Key))
@@ -89,18 +94,6 @@ func (c *statementComparer) reportUnrecordedPayments() {
 			c.result.Unresolved = append(c.result.Unresolved, d)
 		}
 	}
-}
-
-// growResultForUnrecorded allocates once, because growing a long slice briefly takes twice its size.
-func (c *statementComparer) growResultForUnrecorded() {
-	unexpected := 0
-	for _, p := range c.unrecorded {
-		if p.unexpected {
-			unexpected++
-		}
-	}
-	c.result.Discrepancies = slices.Grow(c.result.Discrepancies, unexpected)
-	c.result.Unresolved = slices.Grow(c.result.Unresolved, len(c.unrecorded)-unexpected)
 }
 
 // doubtAbout returns the reason why the statement is not enough to record the payment, or "" if it is.
