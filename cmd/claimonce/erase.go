@@ -20,12 +20,14 @@ would have. This cannot be undone, so run compare --amount first if it needs the
 
 Select one KEY, the keys in a file, or all records that have --tenant and every --label. The file has one
 key per line, or is CSV with the header tenant,key. Selecting by tenant or label scans the whole table and
-covers all operations unless you pass --operation. The records of SendTx have no labels, so select them
-by tenant or key. To find the records that mention a person, search the output of export --result.
+covers all operations unless you pass --operation. The records of SendTx and of routes under Once have no
+labels, so select them by tenant or key. To find the records that mention a person, search the output of
+export --result.
 
-erase skips an operation that is unfinished, needs attention or has unsent messages. It cannot delete a
-result in S3 or another blob store, so it prints the blob's id. In both cases it finishes with exit
-code 3. It also lists the other data that remains: see docs/security.md#personal-data.
+erase skips an operation that is unfinished, needs attention or has unsent messages, or that may match
+only because its labels were cut at 256 bytes. It cannot delete a result in S3 or another blob store, so
+it prints the blob's id. In both cases it finishes with exit code 3. Dead letters keep their bodies until
+you discard them. erase also lists the other data that remains: see docs/security.md#personal-data.
 
 Without --apply or --yes, this is only a preview. Each record costs one read and three writes, two of
 them for the audit trail. You can interrupt the command and run it again.`
@@ -34,7 +36,7 @@ const eraseLeftovers = `
 erase leaves:
   in the records  keys, tenants, fingerprints, states, times, step names, the provider's ids, operators' names,
                   and each outbox message's destination, operation and key
-  elsewhere       dead letters, queued messages, audit entries, logs, backups and earlier exports`
+  elsewhere       dead letters and queued messages with their bodies, audit entries, logs, backups and earlier exports`
 
 // previewRowsPerBlock bounds the memory of a long preview, because aligning columns requires buffering their rows.
 const previewRowsPerBlock = 1000
@@ -68,9 +70,11 @@ func (a *app) newEraseCmd() *cobra.Command {
 	f.StringArrayVar(&e.labels, "label", nil, "erase the records that have this label, as `name=value`; repeatable")
 	numberVar(f, &e.rate, "rate", defaultBulkRate, "maximum `number` of records to erase per second; 0 means no limit")
 	cmd.Args = func(_ *cobra.Command, args []string) error {
-		if err := errors.Join(e.checkSelection(args), e.parseLabels()); err != nil {
+		labels, labelsErr := parseLabelFlags(e.labels)
+		if err := errors.Join(e.checkSelection(args), labelsErr); err != nil {
 			return err
 		}
+		e.filter.Labels = labels
 		if strings.TrimSpace(e.actor.Reason) == "" {
 			return usageErrorf("--reason is required; it is saved in the audit trail")
 		}
@@ -100,19 +104,19 @@ func (e *eraseCmd) checkSelection(args []string) error {
 	return nil
 }
 
-func (e *eraseCmd) parseLabels() error {
-	e.filter.Labels = map[string]string{}
-	for _, label := range e.labels {
+func parseLabelFlags(flags []string) (triage.LabelFilter, error) {
+	labels := triage.LabelFilter{}
+	for _, label := range flags {
 		name, value, _ := strings.Cut(label, "=")
 		if name == "" || value == "" {
-			return usageErrorf("--label needs a name and a value, as in --label seller=s-42")
+			return nil, usageErrorf("--label needs a name and a value, as in --label seller=s-42")
 		}
-		if _, repeated := e.filter.Labels[name]; repeated {
-			return usageErrorf("--label %q is repeated: run erase once for each value", name)
+		if _, repeated := labels[name]; repeated {
+			return nil, usageErrorf("--label %q is repeated: run the command once for each value", name)
 		}
-		e.filter.Labels[name] = value
+		labels[name] = value
 	}
-	return nil
+	return labels, nil
 }
 
 func (e *eraseCmd) erase(ctx context.Context, args []string) error {
@@ -190,7 +194,7 @@ func (e *eraseCmd) planByScan(ctx context.Context) ([]triage.EraseItem, error) {
 	if err == nil && len(plan) == 0 {
 		e.warnOfScopeTypos(ctx, typoCheckForScope(e.filter.Scope))
 		err = exitError{exitNotFound, errors.New("no record matches the selection. Check the spelling, " +
-			"and note that a record loses its labels when it is erased")}
+			"and note that erased records, and those of SendTx and Once, have no labels")}
 	}
 	return plan, err
 }

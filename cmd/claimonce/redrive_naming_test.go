@@ -1,11 +1,15 @@
 package main
 
 import (
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
+	"github.com/claimonce/claimonce/store"
 )
 
 // loseRecords dead-letters a refund for each key, and returns the flags that select a table without their records.
@@ -58,6 +62,26 @@ func TestConsoleRedrivesADeadLetterWhoseRecordWasLostOnlyFromItsOwnPage(t *testi
 			list.WantAbsent(`name="item"`)
 			list.Click("order-1").Submit("Preview the redrive").Submit("Redrive", "reason=unpaid").WantText("Done")
 		})
+		e.wantListed(0)
+	}, "standard", "Kafka")
+}
+
+func TestDeadLetterThatIsTooOldGetsOneInstructionThatWorks(t *testing.T) {
+	onQueueTypes(t, func(t *testing.T, e *discardEnv) {
+		identity := dlqmeta.IdentityOf(keyOf("order-1"), "worker")
+		identity.RunDeadline = time.Now().Add(-day)
+		e.produce(true, "1", deadletter.AttributeReason, deadletter.Exhausted,
+			deadletter.AttributeIdentity, identity.String(), deadletter.AttributeSource, e.origin)
+		out := e.exec("dead-letters "+e.flags, exitOK)
+		wantTexts(t, out, "a redrive will not run it", "#resend-a-message-that-is-too-old")
+		if strings.Contains(out, "name its key") || strings.Contains(out, "--invalid") {
+			t.Errorf("got advice to redrive it:\n%s", out)
+		}
+
+		e.produce(false, "1", queue.DefaultKeyAttribute, "order-1")
+		e.work(time.Minute)
+		e.wantState(keyOf("order-1"), store.StateCompleted)
+		e.exec("discard order-1 --yes"+e.force()+e.flags, exitOK)
 		e.wantListed(0)
 	}, "standard", "Kafka")
 }

@@ -2,6 +2,7 @@ package triage
 
 import (
 	"strings"
+	"time"
 
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
@@ -13,8 +14,12 @@ import (
 // explainNeedForNaming returns the doubt about a dead letter and what the operator must check, or "".
 func (l DeadLetter) explainNeedForNaming() string {
 	var doubts []string
-	if l.hasLostRecord() {
-		doubts = append(doubts, "it once had a record, so first ask the provider whether it took effect, "+
+	if l.mayHaveLostRecord() {
+		had := "it may once have had a record"
+		if l.workerSawRecord() {
+			had = "it once had a record"
+		}
+		doubts = append(doubts, had+", so first ask the provider whether it took effect, "+
 			"and follow docs/restore.md if the store has lost records")
 	}
 	// Even a completed record does not make this harmless, because the worker would delete the message as a duplicate.
@@ -25,12 +30,35 @@ func (l DeadLetter) explainNeedForNaming() string {
 	return strings.Join(doubts, "; ")
 }
 
-// hasLostRecord reports whether the record is absent although the dead letter shows that there was one.
-func (l DeadLetter) hasLostRecord() bool {
+// mayHaveLostRecord reports whether the record is absent although the dead letter suggests that there was one.
+func (l DeadLetter) mayHaveLostRecord() bool {
 	if l.Record.State != store.StateAbsent || len(l.locator.candidateKeys) == 0 {
 		return false
 	}
+	return l.workerSawRecord() ||
+		reasonImpliesRecord(l.Message.DeadLetterReason) && !l.NoEffect && !l.wasProbablyNeverClaimed()
+}
+
+func (l DeadLetter) workerSawRecord() bool {
 	meta, _ := deadletter.Read(l.Message)
-	sawRecord := l.locator.OwnerHash != "" || strings.Contains(meta.History, `"state":`)
-	return sawRecord || reasonImpliesRecord(l.Message.DeadLetterReason) && !l.NoEffect
+	return l.locator.OwnerHash != "" || strings.Contains(meta.History, `"state":`)
+}
+
+// ranOutOfDeliveriesUnclaimed reports whether the message reached its queue's maxReceiveCount or retention limit
+// without ever being claimed, for example because of a shutdown or a blocked FIFO group. This is known when the worker
+// saw no record and it is too early for one to have expired.
+func (l DeadLetter) ranOutOfDeliveriesUnclaimed(locator deadLetterRecordLocator, now time.Time) bool {
+	return l.ranOutWithoutRecord() && now.Before(locator.RunDeadline)
+}
+
+// wasProbablyNeverClaimed is the counterpart of ranOutOfDeliveriesUnclaimed for a worker with AcceptOlderThanWindow,
+// which sets no RunDeadline. Its window is unknown, so the redrive keeps its warning.
+func (l DeadLetter) wasProbablyNeverClaimed() bool {
+	return l.ranOutWithoutRecord() && l.locator.RunDeadline.IsZero() && l.isRecent && !l.workerSawRecord()
+}
+
+func (l DeadLetter) ranOutWithoutRecord() bool {
+	reason := l.Message.DeadLetterReason
+	return (reason == deadletter.Exhausted || reason == deadletter.RetentionEnding) &&
+		l.Record.State == store.StateAbsent && len(l.locator.candidateKeys) > 0 && l.locator.OwnerHash == ""
 }

@@ -1,6 +1,7 @@
 package triage_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -65,4 +66,28 @@ func TestReusedKeyNeedsInvalidEvenAfterItsRecordHasExpired(t *testing.T) {
 		l := must(b.PreviewRedrive(t.Context(), triage.DeadLetterFilter{}, deadLetterOfX(deadletter.KeyReuse, "w")))
 		basetest.WantEqual(t, "redriven", l.ShouldRedrive(triage.RedriveOptions{Named: true}), false)
 	})
+}
+
+// A worker with AcceptOlderThanWindow sets no RunDeadline.
+func TestUnclaimedDeadLetterWithoutADeadlineIsRedrivenWhileItIsRecent(t *testing.T) {
+	for _, c := range []struct {
+		owner string
+		age   time.Duration
+		doubt string
+	}{
+		{"", time.Hour, ""},
+		{"", 30 * 24 * time.Hour, "may once have had a record"},
+		{"w", time.Hour, "once had a record"},
+	} {
+		withFixture(t, func(t *testing.T, b fixture) {
+			identity := dlqmeta.IdentityOf(job("x"), c.owner)
+			identity.CreatedAt = time.Now().Add(-c.age)
+			l := b.previewExhausted(identity)
+			redriven := l.ShouldRedrive(triage.RedriveOptions{})
+			if redriven != (c.doubt == "") || !strings.Contains(l.Explanation, c.doubt) {
+				t.Errorf("%+v: got %q, and MustBeNamed is %t", c, l.Explanation, l.MustBeNamed)
+			}
+			basetest.WantEqual(t, "warned", l.NeedsWarning(), true)
+		})
+	}
 }

@@ -22,17 +22,19 @@ import (
 type EraseFilter struct {
 	Scope
 
-	Labels map[string]string // no value may be empty
+	Labels LabelFilter
 }
 
-func (f EraseFilter) matches(rec store.Record) bool {
-	for name, value := range f.Labels {
-		if rec.Labels[name] != value {
-			return false
-		}
+func (f EraseFilter) match(rec store.Record) labelMatch {
+	if !f.Contains(rec.Key) {
+		return labelsDiffer
 	}
-	return f.Contains(rec.Key)
+	return f.Labels.match(rec.Labels)
 }
+
+// reasonLabelCut leaves the decision to an operator, because the record may be another person's.
+const reasonLabelCut = "its labels were cut when they were stored, so it may match; " +
+	"inspect it, and erase it by key if it does"
 
 // CheckActor returns an error if by is incomplete, or if its reason would copy a label's value into the audit trail,
 // from where it cannot be erased.
@@ -89,8 +91,12 @@ func (c *Client) PlanErase(ctx context.Context, filter EraseFilter, opts tablesc
 	}
 	err := scan.Run(ctx, func(page store.Page, _ tablescan.ResumePosition) error {
 		for _, rec := range page.Records {
-			if filter.matches(rec) {
+			switch filter.match(rec) {
+			case labelsMatch:
 				plan = append(plan, c.planEraseItem(rec))
+			case labelsMayMatch:
+				plan = append(plan, EraseItem{Key: rec.Key, State: c.StateOf(rec)}.skipped(reasonLabelCut))
+			case labelsDiffer:
 			}
 		}
 		return nil
@@ -178,7 +184,7 @@ func (c *Client) eraseItem(ctx context.Context, planned EraseItem, filter EraseF
 	case item.Status != ErasePlanned:
 		return item, nil
 	// The key may have expired and been reused for somebody else, or the preview did not show this blob.
-	case !filter.matches(rec), item.Blob != planned.Blob:
+	case filter.match(rec) != labelsMatch, item.Blob != planned.Blob:
 		return planned.skipped(changed), nil
 	}
 	action := rules.ActionErase.String()
