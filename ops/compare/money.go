@@ -129,17 +129,18 @@ func decimalsOf(cell string) int {
 
 // describeCurrencies returns a column=decimals line for the amount, and for each cell that is a currency's code. It
 // goes by the cells because a column's name can be in any language.
-func (s *statementReader) describeCurrencies(cells []string) (text string) {
+func (s *statementReader) describeCurrencies(cells []string) string {
 	if s.amountColumn == "" {
 		return ""
 	}
+	var text []byte
 	for i, cell := range cells {
 		cell = trimSpreadsheetMarks(cell)
 		if s.header[i] == s.amountColumn || len(cell) == 3 && isCurrency(foldValue(cell)) {
-			text += fmt.Sprintf("%q=%d\n", s.header[i], decimalsOf(foldValue(cell)))
+			text = fmt.Appendf(text, "%q=%d\n", s.header[i], decimalsOf(foldValue(cell)))
 		}
 	}
-	return text
+	return string(text)
 }
 
 // checkCurrencyDecimals returns an error if the payments have currencies with different numbers of decimals.
