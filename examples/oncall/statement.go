@@ -44,7 +44,7 @@ func openStatementShell(
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	const compare = "claimonce compare -o refund --step pay-back --paid Type=refund " +
-		"--paid Amount=negative statement.csv"
+		"--ignore Type=fee statement.csv"
 	var shellErr error
 	err = serveConsole(ctx, d, opts, func(urls ...string) {
 		defer stop()
