@@ -53,7 +53,7 @@ func TestStepWithoutALookupIsRejected(t *testing.T) {
 	t.Parallel()
 	forEachHarness(t, func(t *testing.T, w *harness) {
 		_, err := w.deliver(ignoringErrors(w, "mail", "pay"))
-		wantMisuse(t, err, "mail has no lookup function")
+		wantMisuse(t, err, `mail has no lookup function; pass reconcile.Step("mail", find) to reconcile.`+w.policy.Name)
 		w.wantFinal("", "listed")
 	}, "Lookup", "Void")
 }
