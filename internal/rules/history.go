@@ -27,6 +27,9 @@ const (
 	HistoryLookupFailed    = "lookup_failed"
 	HistoryHeld            = "held"
 	HistorySearchMayLag    = "search_may_lag"
+	HistoryDeclineWaits    = "decline_waits"
+	HistoryDeclineStands   = "decline_stands"
+	HistoryDeclineFound    = "found_after_decline"
 	HistorySameKey         = "retry_with_same_key"
 	HistoryResolved        = "resolved"
 	HistoryRetryAllowed    = "retry_allowed"
@@ -147,6 +150,9 @@ func (h historyWriter) noteHold() {
 	if AwaitsSearchLag(h.next) {
 		entry.Event, entry.Until = HistorySearchMayLag, h.next.Reconcile.Until
 	}
+	if IsDeclineUnconfirmed(h.next) {
+		entry.Event = HistoryDeclineWaits
+	}
 	h.add(entry)
 }
 
@@ -222,6 +228,10 @@ func (h historyWriter) noteResolution(e Resolve) {
 		entry.Event = HistoryTerminated
 	case byOperator:
 		entry.Event = HistoryRetryAllowed
+	case contradictsDecline(h.before, e):
+		entry.Event = HistoryDeclineFound
+	case IsDeclineUnconfirmed(h.before):
+		entry.Event = HistoryDeclineStands
 	case tookEffect:
 		entry.Event = HistoryFound
 	case e.KeyExpiresAt.IsZero():

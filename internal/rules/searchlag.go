@@ -10,7 +10,8 @@ import (
 //
 // The promise: if the search shows every payment within MaxSearchLag of its call, nothing is paid twice. The one
 // exception is an ordered message, which counts the time that it has already spent in its queue. The hold after a
-// burst, in hold.go, can only add to this wait.
+// burst, in hold.go, can only add to this wait. A decline that a lookup may confirm waits in the same way, but is not
+// resent afterward: see decline.go.
 
 // DefaultSearchLag returns the default MaxSearchLag: an hour, except at the pace of a test or a demo.
 func (p Pace) DefaultSearchLag() time.Duration { return p.Minutes(longestWait) }

@@ -22,11 +22,14 @@ const (
 // waiting or running.
 func IsRetryingAfterLookup(rec *store.Record) bool {
 	// After an operator's decision, the alert has fired already, and would clear only to fire again.
-	retriedByOperator := rec.Retry.Restarts > 0 || !rec.DecidedAt.IsZero()
-	if rec.Attention.Reasons != store.AttentionUnknown || retriedByOperator {
+	if rec.Attention.Reasons != store.AttentionUnknown || wasRetriedByOperator(rec) {
 		return false
 	}
 	return rec.State != store.StateUnknown && !rec.Terminal() && rec.Retry.Attempt <= maxGracedAttempt
+}
+
+func wasRetriedByOperator(rec *store.Record) bool {
+	return rec.Retry.Restarts > 0 || !rec.DecidedAt.IsZero()
 }
 
 // RetryStuckAt returns the end of the grace period for a record that [IsRetryingAfterLookup].

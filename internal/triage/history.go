@@ -52,6 +52,10 @@ func describeHistoryEntry(e store.HistoryEntry) string {
 	default:
 		tookEffect += " in " + attempt
 	}
+	declineWaits := "a lookup did not find " + subject + ", but the search may lag, so its decline had to wait"
+	if !e.Until.IsZero() {
+		declineWaits += " until " + formatTime(e.Until)
+	}
 	operator := "the operator " + e.Operator
 	return cmp.Or(map[string]string{
 		rules.HistoryFailed:      attempt + " failed" + inStep,
@@ -70,6 +74,10 @@ func describeHistoryEntry(e store.HistoryEntry) string {
 		rules.HistorySearchMayLag: "a lookup did not find " + subject + ", but the search may lag, so its resend had " +
 			"to wait until " + formatTime(e.Until),
 		rules.HistorySameKey: subject + " could run again with the same downstream key",
+
+		rules.HistoryDeclineWaits:  declineWaits,
+		rules.HistoryDeclineStands: "a lookup did not find " + subject + ", so its decline stood",
+		rules.HistoryDeclineFound:  "a lookup found " + subject + " although it was declined, so an operator had to decide",
 
 		rules.HistoryResolved:        operator + " recorded that " + tookEffect,
 		rules.HistoryRetryAllowed:    operator + " allowed a retry",

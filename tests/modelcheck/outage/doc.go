@@ -7,6 +7,10 @@
 // with and without a burst and a success that the search shows, under Lookup and Void, and with a patient and an
 // impatient caller. The payment must be made exactly once. Ordered messages are outside this promise.
 //
+// The stories with up to two failed calls also run at a bank that declines. If it declines every request, the operation
+// must fail without an operator. If it declines only a repeat of a payment, the operation must never fail, even if the
+// search lags for twice the stated time.
+//
 // # The hold after a burst
 //
 // The real counter and the real verdicts run through every way in which an outage can unfold, up to a bound.

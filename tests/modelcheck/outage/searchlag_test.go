@@ -33,7 +33,17 @@ type incident struct {
 	voids            bool
 	// An impatient caller retries every 15 seconds rather than after RetryAfter, and has no reconciler beside it.
 	impatient bool
+	declines  declinePolicy
 }
+
+// A declinePolicy says which requests the bank declines. The response to a failed call is lost even then.
+type declinePolicy uint8
+
+const (
+	declinesNothing declinePolicy = iota
+	declinesRepeats               // as "already paid", or as "insufficient funds" after the first payment
+	declinesAll                   // the account is closed
+)
 
 // allIncidents returns every incident with up to the given number of failed calls.
 func allIncidents(maxCalls int) (all []incident) {
@@ -47,7 +57,7 @@ func allIncidents(maxCalls int) (all []incident) {
 		}
 		for _, calls := range next {
 			for n := range settings {
-				all = append(all, incident{calls, n&1 > 0, n&2 > 0, n&4 > 0, n&8 > 0})
+				all = append(all, incident{calls, n&1 > 0, n&2 > 0, n&4 > 0, n&8 > 0, declinesNothing})
 			}
 		}
 		level = next
@@ -55,7 +65,10 @@ func allIncidents(maxCalls int) (all []incident) {
 	return all
 }
 
-var errLost = errors.New("the connection was lost")
+var (
+	errLost     = errors.New("the connection was lost")
+	errDeclined = errors.New("declined")
+)
 
 // A mortalStore loses every write once its process has crashed.
 type mortalStore struct {
@@ -73,7 +86,7 @@ func (s *mortalStore) CompareAndSwap(
 	return s.Store.CompareAndSwap(ctx, key, expect, next)
 }
 
-// A playback runs the real client and reconciler through an incident, at a bank that pays every request it gets.
+// A playback runs the real client and reconciler through an incident, at a bank that ignores idempotency keys.
 type playback struct {
 	incident
 
@@ -147,7 +160,11 @@ func (p *playback) deliver() dedupe.Reply[string] {
 			fate, p.calls, err = p.calls[0], p.calls[1:], errLost
 			p.sendOthers()
 		}
-		if fate.pays {
+		declined := p.declines == declinesAll || p.declines == declinesRepeats && p.payments > 0
+		if declined && err == nil {
+			return dedupe.Permanent(errDeclined)
+		}
+		if fate.pays && !declined {
 			p.payments++
 			p.show(key, map[bool]time.Duration{true: searchLag}[fate.lags])
 		}
@@ -159,8 +176,14 @@ func (p *playback) deliver() dedupe.Reply[string] {
 	})
 }
 
-// play returns how many times the payment was made, or -1 if it never finished.
-func play(t *testing.T, in incident, maxSearchLag time.Duration) (payments int) {
+// An ending is the operation's state once its message has left the queue, and how many times the payment was made.
+type ending struct {
+	state    store.State
+	payments int
+}
+
+// play returns the zero ending if the message never left the queue.
+func play(t *testing.T, in incident, maxSearchLag time.Duration) (end ending) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		p := &playback{incident: in, t: t, records: memstore.New(), shownAt: map[string]time.Time{}}
@@ -175,25 +198,26 @@ func play(t *testing.T, in incident, maxSearchLag time.Duration) (payments int) 
 			go func() { done <- r.Run(t.Context()) }()
 			t.Cleanup(func() { <-done })
 		}
-		payments = -1
 		for deadline := time.Now().Add(6 * time.Hour); time.Now().Before(deadline); {
 			reply := p.deliver()
-			if reply.Action == dedupe.ActionAck {
-				payments = p.payments
+			if reply.Action != dedupe.ActionRetry {
+				rec, err := p.records.Load(t.Context(), dedupe.Key{Operation: "pay", ID: "ours"})
+				basetest.Must(t, err)
+				end = ending{rec.State, p.payments}
 				return
 			}
 			time.Sleep(map[bool]time.Duration{false: reply.RetryAfter, true: 15 * time.Second}[in.impatient])
 		}
 	})
-	return payments
+	return end
 }
 
 func TestNothingIsPaidTwiceIfTheSearchLagsNoLongerThanStated(t *testing.T) {
 	t.Parallel()
 	incidents := allIncidents(basetest.UsualOrExhaustive(1, 3))
 	for _, in := range incidents {
-		if got := play(t, in, searchLag); got != 1 {
-			t.Fatalf("got %d payments, want 1: %+v", got, in)
+		if got := play(t, in, searchLag); got != (ending{store.StateCompleted, 1}) {
+			t.Fatalf("got %+v, want one payment: %+v", got, in)
 		}
 	}
 	t.Logf("played %d incidents", len(incidents))
@@ -202,8 +226,53 @@ func TestNothingIsPaidTwiceIfTheSearchLagsNoLongerThanStated(t *testing.T) {
 func TestModelCatchesAnUnderstatedLag(t *testing.T) {
 	t.Parallel()
 	for _, stated := range []time.Duration{0, searchLag - 2*time.Minute} {
-		if !slices.ContainsFunc(allIncidents(1), func(in incident) bool { return play(t, in, stated) > 1 }) {
+		if !slices.ContainsFunc(allIncidents(1), func(in incident) bool { return play(t, in, stated).payments > 1 }) {
 			t.Errorf("got no double payment with a MaxSearchLag of %v", stated)
 		}
+	}
+}
+
+// A repeat reaches the bank only if the search lags by more than was stated. The wait after the decline covers as much
+// again, so even then a paid operation must not fail.
+func TestPaidOperationNeverFailsWhenItsRepeatIsDeclined(t *testing.T) {
+	t.Parallel()
+	leftToOperator := 0
+	for _, in := range allIncidents(basetest.UsualOrExhaustive(1, 2)) {
+		in.declines = declinesRepeats
+		for _, stated := range []time.Duration{searchLag, searchLag / 2} {
+			if in.voids && stated < searchLag { // This bank doesn't block keys, so Void's "not found" would be a lie.
+				continue
+			}
+			switch got := play(t, in, stated); {
+			case got == ending{store.StateUnknown, 1} && stated < searchLag:
+				leftToOperator++
+			case got != ending{store.StateCompleted, 1}:
+				t.Fatalf("got %+v with a MaxSearchLag of %v, want one payment that has not failed: %+v", got, stated, in)
+			}
+		}
+	}
+	if leftToOperator == 0 {
+		t.Error("no repeat was declined, so the second lookup was not tested")
+	}
+}
+
+func TestRealDeclineFailsTheOperationWithoutAnOperator(t *testing.T) {
+	t.Parallel()
+	for _, in := range allIncidents(basetest.UsualOrExhaustive(1, 2)) {
+		if slices.ContainsFunc(in.calls, func(f callFate) bool { return f.pays }) {
+			continue
+		}
+		in.declines = declinesAll
+		if got := play(t, in, searchLag); got != (ending{store.StateFailed, 0}) {
+			t.Fatalf("got %+v, want a failure: %+v", got, in)
+		}
+	}
+}
+
+func TestModelCatchesALagThatOutlastsBothWaits(t *testing.T) {
+	t.Parallel()
+	in := incident{calls: []callFate{{pays: true, lags: true}}, declines: declinesRepeats}
+	if got := play(t, in, 0); got != (ending{store.StateFailed, 1}) {
+		t.Errorf("got %+v, want a paid operation that has failed", got)
 	}
 }
