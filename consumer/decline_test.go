@@ -1,0 +1,86 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
+)
+
+// catchingConfig returns the configuration of a worker that catches declines, and counts them in caught.
+func catchingConfig(log *logBuffer, caught *atomic.Int64, reply func(*dedupe.Operation) error) consumer.Config {
+	return consumer.Config{
+		Recovery: reconcile.Lookup(2*time.Minute, reconcile.Step("pay", workertest.FixedLookup(false, nil))),
+		Logger:   slog.New(slog.NewTextHandler(log, nil)),
+		Handler: consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ payment) (string, error) {
+			id, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) { return "id", reply(op) })
+			if errors.Is(err, dedupe.ErrDeclined) {
+				caught.Add(1)
+				return "", nil
+			}
+			return id, err
+		}),
+	}
+}
+
+func TestTwentyCaughtDeclinesInARowAlert(t *testing.T) {
+	t.Parallel()
+	declines := func(n int) string { return strings.Repeat("d", n) }
+	for script, want := range map[string]int{declines(19): 0, declines(20): 1, declines(19) + "p" + declines(19): 0} {
+		withDeployEnv(t, func(t *testing.T, s *deployEnv) {
+			log := &logBuffer{}
+			_, stop := s.start(catchingConfig(log, new(atomic.Int64), func(op *dedupe.Operation) error {
+				if op.Key().ID[0] == 'p' {
+					return nil
+				}
+				return dedupe.Permanent(errPlain)
+			}))
+			defer stop()
+			for i, c := range script {
+				sendTo(s.queue, fmt.Sprint(string(c), i), `{}`)
+				elapse(time.Second)
+			}
+			wantLines(t, log, "every operation is being declined.*alert=ClaimonceOperationsFailing", want)
+		})
+	}
+}
+
+// After an outage, the confirmed declines are the last operations to finish, so they all come in a row.
+func TestDeclinesAfterAnOutageNeedNoOperatorAndDoNotAlert(t *testing.T) {
+	t.Parallel()
+	withDeployEnv(t, func(t *testing.T, s *deployEnv) {
+		const payments = 40
+		var calls, caught atomic.Int64
+		log := &logBuffer{}
+		for i := range payments {
+			sendTo(s.queue, fmt.Sprint([]string{"declined-", "paid-"}[i%2], i), `{}`)
+		}
+		_, stop := s.start(catchingConfig(log, &caught, func(op *dedupe.Operation) error {
+			switch calls.Add(1); {
+			case op.Attempt() == 1:
+				return context.DeadlineExceeded
+			case op.Key().ID[0] == 'p':
+				return nil
+			}
+			return dedupe.Permanent(errPlain)
+		}))
+		defer stop()
+		for deadline := time.Now().Add(8 * time.Hour); s.queue.Len() > 0 && time.Now().Before(deadline); {
+			elapse(10 * time.Minute)
+		}
+		basetest.WantEqual(t, "caught declines", caught.Load(), payments/2)
+		basetest.WantEqual(t, "calls", calls.Load(), 2*payments)
+		basetest.WantEqual(t, "dead letters", len(s.queue.DeadLetters()), 0)
+		wantLines(t, log, "alert=", 0)
+	})
+}
