@@ -84,3 +84,56 @@ func TestDeclinesAfterAnOutageNeedNoOperatorAndDoNotAlert(t *testing.T) {
 		wantLines(t, log, "alert=", 0)
 	})
 }
+
+// declineRetries makes the bank decline every retry, and returns the number of declines that the handler has caught.
+func (e *searchLagEnv) declineRetries() *atomic.Int64 {
+	caught := new(atomic.Int64)
+	e.cfg = catchingConfig(&e.log, caught, func(*dedupe.Operation) error {
+		if e.calls.Add(1) == 1 {
+			return errPlain
+		}
+		return dedupe.Permanent(errPlain)
+	})
+	e.cfg.Source = e.source
+	return caught
+}
+
+func TestDeclineOnTheLastReceiveWaitsInTheWorker(t *testing.T) {
+	t.Parallel()
+	withSearchLag(t, 3, func(e *searchLagEnv) {
+		caught := e.declineRetries()
+		e.send(1, "")
+		e.runFor(135 * time.Minute)
+		e.want(2, 0, 0)
+		basetest.WantEqual(t, "caught declines", caught.Load(), 1)
+	})
+}
+
+func TestBatchWaitsForTheLookupThatConfirmsADecline(t *testing.T) {
+	t.Parallel()
+	withSearchLag(t, 5, func(e *searchLagEnv) {
+		caught := e.declineRetries()
+		e.cfg.Operation, e.cfg.Store = refundKey.Operation, e.records
+		c, err := consumer.New(e.cfg)
+		basetest.Must(t, err)
+		e.send(1, "")
+		for range 140 {
+			messages, _, _ := e.source.TakeVisible(1)
+			_, err := c.HandleBatch(e.t.Context(), messages)
+			basetest.Must(t, err)
+			elapse(time.Minute)
+		}
+		e.want(2, 0, 0)
+		basetest.WantEqual(t, "caught declines", caught.Load(), 1)
+	})
+}
+
+func TestDeclinedRetryDoesNotBlockItsGroupForASecondHour(t *testing.T) {
+	t.Parallel()
+	withSearchLag(t, 100, func(e *searchLagEnv) {
+		e.declineRetries()
+		e.send(1, "g")
+		e.runFor(70 * time.Minute)
+		e.want(2, 0, 1)
+	})
+}

@@ -1,6 +1,8 @@
 package rules
 
 import (
+	"time"
+
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/store"
 )
@@ -11,15 +13,22 @@ import (
 // The promise: the step is never sent again, and its decline stands only if a search that begins MaxSearchLag after the
 // decline still finds nothing. Whenever a search cannot decide, an operator does.
 //
-// The record has AttentionDeclined in both cases. A version that does not know ReasonDeclineUnconfirmed therefore leaves
-// it to an operator. Without that flag, it would take its own "not found" as permission to resend.
+// A version that does not know ReasonDeclineUnconfirmed would take its own "not found" as permission to resend. The
+// record therefore also gets a KeyExpiresAt that has passed, which tells every version that the request must not be
+// repeated. Such a version leaves the record to an operator, and keeps its message waiting for a newer one.
 
-// ReasonDeclineUnconfirmed marks an unknown outcome whose decline a lookup may confirm. Its value is part of the storage
-// format, and [store.Record.AwaitsLookup] depends on it.
+// ReasonDeclineUnconfirmed marks an unknown outcome whose decline a lookup may confirm. Its value is part of the
+// storage format.
 const ReasonDeclineUnconfirmed store.ReasonCode = "decline_unconfirmed"
 
 // IsDeclineUnconfirmed reports whether rec's step was declined, and is waiting for a lookup to confirm that.
 func IsDeclineUnconfirmed(rec *store.Record) bool { return rec.ReasonCode == ReasonDeclineUnconfirmed }
+
+// WasSentAsIdempotencyKey reports whether rec's last step relied on the provider to deduplicate its downstream key,
+// rather than on a search.
+func WasSentAsIdempotencyKey(rec *store.Record) bool {
+	return !rec.Downstream.KeyExpiresAt.IsZero() && !IsDeclineUnconfirmed(rec)
+}
 
 // escalateDecline leaves a declined operation to a lookup or to an operator. The operation cannot simply be marked
 // failed, because an earlier attempt may have had a side effect.
@@ -28,12 +37,14 @@ func (m *stateMachine) escalateDecline(next *store.Record, e FailPermanently) De
 	switch {
 	case next.Recovery.Mode == store.Rerun: // Under AtLeastOnce and SameKey, the operator can redrive the message.
 		return m.decideWrite(m.toExhausted(next, reason), outcome.Exhausted)
-	case next.Attention.Reasons&store.AttentionDeclined != 0: // The decline has already been recorded.
+	// The decline has already been recorded.
+	case next.Attention.Reasons&store.AttentionDeclined != 0, IsDeclineUnconfirmed(next):
 		return m.noChange(outcome.Repeated)
 	case lookupMayConfirmDecline(next, e):
-		return m.writeDeclineInDoubt(next, reason).withReasonCode(ReasonDeclineUnconfirmed)
+		next.Downstream.KeyExpiresAt = m.now
+		return m.decideWrite(m.toUnknown(next, reason), outcome.Applied).withReasonCode(ReasonDeclineUnconfirmed)
 	}
-	return m.writeDeclineInDoubt(next, reason)
+	return m.leaveDeclineToOperator(next, reason)
 }
 
 // lookupMayConfirmDecline reports whether a lookup may settle the decline that e reports. It may not if:
@@ -46,7 +57,8 @@ func lookupMayConfirmDecline(rec *store.Record, e FailPermanently) bool {
 		!wasRetriedByOperator(rec) && !e.Guessed && !e.GivesUp && !IsOrdered(rec)
 }
 
-func (m *stateMachine) writeDeclineInDoubt(next *store.Record, reason string) Decision {
+// leaveDeclineToOperator sets AttentionDeclined, which makes reconcilers skip the record.
+func (m *stateMachine) leaveDeclineToOperator(next *store.Record, reason string) Decision {
 	next = m.toUnknown(next, reason)
 	next.Attention.Reasons |= store.AttentionDeclined
 	return m.decideWrite(next, outcome.Applied)
@@ -59,7 +71,9 @@ func contradictsDecline(rec *store.Record, e Resolve) bool {
 }
 
 func (m *stateMachine) leaveFoundDeclineToOperator(e Resolve) Decision {
-	return m.writeDeclineInDoubt(cloneRecord(m.rec),
+	next := cloneRecord(m.rec)
+	next.Downstream.KeyExpiresAt = time.Time{}
+	return m.leaveDeclineToOperator(next,
 		"the retry was declined, but a lookup then found "+e.ProviderID+"; check whether that was paid")
 }
 

@@ -65,7 +65,8 @@ func TestWhichDeclinesALookupMayConfirm(t *testing.T) {
 		rec, decline := retryAfterEmptyLookup(t), declineOfRetry()
 		c.edit(rec, &decline)
 		rec = mustWrite(t, rec, decline, minute(70))
-		if rec.AwaitsLookup() != c.want || mayBeLookedUp(rec) != c.want || rules.StateAsWritten(rec) != rules.StateUnknown {
+		confirms := rec.AwaitsLookup() && mayBeLookedUp(rec)
+		if confirms != c.want || rules.StateAsWritten(rec) != rules.StateUnknown {
 			t.Errorf("%s: got %+v, want an unknown outcome that awaits a lookup: %v", name, rec, c.want)
 		}
 	}
@@ -78,7 +79,7 @@ func TestVersionThatIgnoresTheReasonCodeLeavesTheDeclineToAnOperator(t *testing.
 		t.Errorf("got the reason code %q, but its value is part of the storage format", rec.ReasonCode)
 	}
 	rec = mustWrite(t, rec, rules.Hold{ResendAt: minute(133)}, minute(73))
-	if rec.ReasonCode = ""; rec.AwaitsLookup() || mayBeLookedUp(rec) {
+	if rec.ReasonCode = ""; mayBeLookedUp(rec) || rec.Downstream.KeyExpiresAt.After(minute(70)) {
 		t.Errorf("got %+v, which such a version would look up and resend", rec)
 	}
 }
@@ -95,7 +96,8 @@ func TestDeclineStandsIfTheLookupFindsNothing(t *testing.T) {
 	t.Parallel()
 	rec := lookUp(t, unconfirmedDecline(t), rules.Resolve{To: store.StateRetryable}, minute(200))
 	if step := rec.Steps[0]; step.State != store.StepDeclined || step.DeclineReason != "closed" ||
-		rules.MayHaveEffect(rec) || rec.State != store.StateRetryable || rec.Retry.Attempt != 1 {
+		rules.MayHaveEffect(rec) || rec.State != store.StateRetryable || rec.Retry.Attempt != 1 ||
+		!rec.Downstream.KeyExpiresAt.IsZero() {
 		t.Errorf("got %+v, want a stored decline, no doubt, and an attempt given back", rec)
 	}
 }

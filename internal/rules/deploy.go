@@ -118,8 +118,7 @@ func (m *stateMachine) deferToOtherWorkerVersion(next *store.Record, reason code
 // The recovery strategy must match because it determines how the downstream key was sent. A provider does not
 // deduplicate by a searchable reference, and may not support searching by idempotency key.
 func CanReconcile(rec *store.Record, group string, reliesOnKey bool) bool {
-	recordReliesOnKey := !rec.Downstream.KeyExpiresAt.IsZero()
-	return rec.Recovery.ReconcileGroup == group && recordReliesOnKey == reliesOnKey
+	return rec.Recovery.ReconcileGroup == group && WasSentAsIdempotencyKey(rec) == reliesOnKey
 }
 
 // IsSingleStepOperation reports whether the operation consists solely of the interrupted step. A reconciler may

@@ -47,6 +47,11 @@ func TestWaitOfADeclineShowsItsDeadlineAndPromisesNoResend(t *testing.T) {
 				t.Errorf("%s: got %q, want a decline that stands at %s, and no resend", what, text, deadline)
 			}
 		}
+		beforeLookup := rec
+		beforeLookup.Reconcile = store.ReconcileLease{}
+		if text := fmt.Sprint(b.Advise(beforeLookup).Text); strings.Contains(text, "until an operator") {
+			t.Errorf("got %q, want a record that waits for its lookup", text)
+		}
 		got := b.StatusText(rec)
 		if got != "unknown, confirming a decline" || advice.Cause.NeedsAttention() || !triage.ResendAt(rec).IsZero() {
 			t.Errorf("got %q, cause %d and a resend at %v, want only a wait", got, advice.Cause, triage.ResendAt(rec))
