@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -14,16 +15,26 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
-	"github.com/claimonce/claimonce/internal/testkit/workertest"
 )
 
 // catchingConfig returns the configuration of a worker that catches declines, and counts them in caught.
 func catchingConfig(log *logBuffer, caught *atomic.Int64, reply func(*dedupe.Operation) error) consumer.Config {
+	var paid sync.Map
+	find := func(_ context.Context, q reconcile.Query) (string, bool, error) {
+		_, found := paid.Load(q.DownstreamKey)
+		return "id", found, nil
+	}
 	return consumer.Config{
-		Recovery: reconcile.Lookup(2*time.Minute, reconcile.Step("pay", workertest.FixedLookup(false, nil))),
+		Recovery: reconcile.Lookup(2*time.Minute, reconcile.Step("pay", find)),
 		Logger:   slog.New(slog.NewTextHandler(log, nil)),
 		Handler: consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ payment) (string, error) {
-			id, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) { return "id", reply(op) })
+			id, err := dedupe.Step(ctx, op, "pay", func(_ context.Context, key string) (string, error) {
+				err := reply(op)
+				if err == nil {
+					paid.Store(key, true)
+				}
+				return "id", err
+			})
 			if errors.Is(err, dedupe.ErrDeclined) {
 				caught.Add(1)
 				return "", nil
