@@ -37,7 +37,9 @@ func TestHandlerNeverMatchesItsOwnDeclineAndIsToldWhy(t *testing.T) {
 						_, _ = w.deliver(w.steps("pay"))
 					}
 					_, err := w.deliver(func(ctx context.Context, op *dedupe.Operation) (string, error) {
-						_, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) { return "", decline })
+						_, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) {
+							return "", decline
+						})
 						if c.matches(err) || c.matches(fmt.Errorf("again: %w", err)) ||
 							errors.Is(err, dedupe.ErrDeclined) == followsTimeout || err.Error() != "no funds: 51" {
 							t.Errorf("got %#v, want only the text, and ErrDeclined only if the decline is final", err)

@@ -44,7 +44,8 @@ func TestDeclineAfterATimeoutReachesTheClientOnceALookupConfirmsIt(t *testing.T)
 			})
 		postAfter := func(d time.Duration) *httptest.ResponseRecorder {
 			time.Sleep(d)
-			w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), "POST", "/", strings.NewReader("{}"))
+			w := httptest.NewRecorder()
+			r := httptest.NewRequestWithContext(t.Context(), "POST", "/", strings.NewReader("{}"))
 			r.Header.Set("Idempotency-Key", "k")
 			route.ServeHTTP(w, r)
 			return w
@@ -52,7 +53,8 @@ func TestDeclineAfterATimeoutReachesTheClientOnceALookupConfirmsIt(t *testing.T)
 		postAfter(0)
 		basetest.WantEqual(t, "status of the declined retry", postAfter(2*time.Hour).Code, http.StatusConflict)
 		basetest.WantEqual(t, "Retry-After", postAfter(186*time.Second).Header().Get("Retry-After"), "3600")
-		if w := postAfter(time.Hour); w.Code != http.StatusPaymentRequired || !strings.Contains(w.Body.String(), "expired") {
+		w := postAfter(time.Hour)
+		if w.Code != http.StatusPaymentRequired || !strings.Contains(w.Body.String(), "expired") {
 			t.Errorf("got %d %s, want the decline", w.Code, w.Body)
 		}
 		if strings.Contains(log.String(), "errors.As") {

@@ -13,7 +13,7 @@ import (
 // so a branch on that error would run in some attempts and not in others. Worse, it would run after a decline that is
 // not trusted, and release money that may have been paid.
 
-// A stepDeclinedError replaces a step's [Permanent] error. It matches only ErrDeclined, and only if the decline is final.
+// A stepDeclinedError replaces a step's [Permanent] error. It matches only ErrDeclined, and only if it is final.
 type stepDeclinedError struct {
 	text     string
 	isFinal  bool

@@ -43,7 +43,8 @@ func TestWaitOfADeclineShowsItsDeadlineAndPromisesNoResend(t *testing.T) {
 			"advice": fmt.Sprint(advice.Text), "summary": b.DescribeHold(rec), "history": history[len(history)-1].Text,
 		} {
 			text = strings.Replace(text, "nothing will be resent", "", 1)
-			if !strings.Contains(text, deadline) || !strings.Contains(text, "decline") || strings.Contains(text, "resen") {
+			if !strings.Contains(text, deadline) || !strings.Contains(text, "decline") ||
+				strings.Contains(text, "resen") {
 				t.Errorf("%s: got %q, want a decline that stands at %s, and no resend", what, text, deadline)
 			}
 		}

@@ -77,7 +77,7 @@ func describeHistoryEntry(e store.HistoryEntry) string {
 
 		rules.HistoryDeclineWaits:  declineWaits,
 		rules.HistoryDeclineStands: "a lookup did not find " + subject + ", so its decline stood",
-		rules.HistoryDeclineFound:  "a lookup found " + subject + " although it was declined, so an operator had to decide",
+		rules.HistoryDeclineFound:  "a lookup found " + subject + " after its decline, so an operator had to decide",
 
 		rules.HistoryResolved:        operator + " recorded that " + tookEffect,
 		rules.HistoryRetryAllowed:    operator + " allowed a retry",
