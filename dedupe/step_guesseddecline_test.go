@@ -47,7 +47,7 @@ func TestDeclineByStatusAloneNeedsAnOperatorAfterAnUnknownOutcome(t *testing.T) 
 			req, _ := http.NewRequestWithContext(ctx, http.MethodPost, bank.URL, strings.NewReader("{}"))
 			resp, err := bank.Client().Do(req)
 			if err == nil {
-				defer resp.Body.Close()
+				defer func() { _ = resp.Body.Close() }()
 			}
 			return "", classify.Error(ctx, resp, err)
 		}), want)
