@@ -45,15 +45,20 @@ func TestLedgerRowAndNoticeSurviveAnyCrash(t *testing.T) {
 	})
 }
 
-func TestCustomerIsToldOfADecline(t *testing.T) {
+// A crash can lose the first decline, in which case a second lookup confirms the next one.
+func TestCustomerIsToldOfADeclineAfterAnyCrash(t *testing.T) {
 	t.Parallel()
-	fake, ledger := &fakeBank{script: []response{{status: 402, body: `{"code":"account_closed"}`}}}, &fakeLedger{}
-	w := consumertest.New(t)
-	status := w.Run(configWithLedger(fake.start(t), ledger.addRow, "notices"), refund17(), refund17())
-	wantNotice(t, w, `"result":"declined"`)
-	if status != consumertest.Completed || fake.payments() != 0 || len(ledger.rows) != 0 {
-		t.Errorf("got %s with %d payments and rows %v, want completed with none", status, fake.payments(), ledger.rows)
-	}
+	consumertest.EveryCrash(t, func(t *testing.T, w *consumertest.Worker) {
+		decline := response{status: 402, body: `{"code":"account_closed"}`}
+		fake, ledger := &fakeBank{script: []response{decline, decline}}, &fakeLedger{}
+		status := w.Run(configWithLedger(fake.start(t), ledger.addRow, "notices"), refund17(), refund17())
+		wantNotice(t, w, `"result":"declined"`)
+		wantNotice(t, w, `"reason":"account_closed"`)
+		if status != consumertest.Completed || fake.payments() != 0 || len(ledger.rows) != 0 {
+			t.Errorf("got %s with %d payments and %d rows, want completed with none",
+				status, fake.payments(), len(ledger.rows))
+		}
+	})
 }
 
 func TestInvalidRefundIsNotReportedAsADecline(t *testing.T) {
