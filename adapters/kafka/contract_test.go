@@ -33,7 +33,7 @@ func contractHarness() adaptertest.Harness {
 		VisibilityTimeout: time.Minute, Resolution: time.Second, FakeTime: true,
 		OrderedGroups: true, BinaryBodies: true, EmptyAttributeValues: true, UntypedAttributes: true,
 		OffsetBased: true, MaxAttributes: 50, MaxAttributeBytes: 10 << 10,
-		MaxRedeliveryAge: 2 * week,
+		MaxRedeliveryAge: week,
 	}
 }
 

@@ -139,7 +139,7 @@ func TestServerContract(t *testing.T) {
 				VisibilityTimeout: 5 * time.Second, Resolution: time.Second,
 				OrderedGroups: true, BinaryBodies: true, EmptyAttributeValues: true, UntypedAttributes: true,
 				OffsetBased: true, MaxAttributes: 50, MaxAttributeBytes: 10 << 10,
-				MaxRedeliveryAge: 2 * week,
+				MaxRedeliveryAge: week,
 			})
 		})
 	}

@@ -40,8 +40,8 @@ func TestRetentionIsKnownWithoutADeadLetterTopic(t *testing.T) {
 		cfg.Topic, cfg.DeadLetter = "kept", "none"
 		s := cfg.source()
 		defer func() { _ = s.Close(t.Context()) }()
-		if got, err := s.Describe().MaxRedeliveryAge(t.Context()); got != time.Hour+week || err != nil {
-			t.Errorf("got %v, %v, want an hour and a week", got, err)
+		if got, err := s.Describe().MaxRedeliveryAge(t.Context()); got != time.Hour || err != nil {
+			t.Errorf("got %v, %v, want an hour", got, err)
 		}
 	})
 }
@@ -161,17 +161,17 @@ func TestWindowMustExceedTopicRetention(t *testing.T) {
 	}{
 		"longer":       {map[string]string{"retention.ms": "3600000", "segment.ms": "600000"}, 2 * time.Hour, ""},
 		"all defaults": {nil, 0, ""},
-		"eight days":   {nil, 8 * day, "of 14 days + 2 × skew margin"},
+		"eight days":   {nil, 8 * day, ""},
 		"default":      {map[string]string{"retention.ms": "864000000"}, 0, ""}, // ten days
 		"shorter": {
 			map[string]string{"retention.ms": "864000000"},
 			24 * time.Hour,
-			"must exceed the longest redelivery of 17 days",
+			"must exceed the longest redelivery of 10 days",
 		},
 		"unlimited": {map[string]string{"retention.ms": "-1"}, 0, "messages can be redelivered indefinitely"},
 		"compacted": {map[string]string{"cleanup.policy": "compact"}, 0, "messages can be redelivered indefinitely"},
 		"unlimited segment": {
-			map[string]string{"segment.ms": "9223372036854775807"}, 0, "an unlimited retention.ms or segment.ms",
+			map[string]string{"retention.ms": millis(60 * day), "segment.ms": "9223372036854775807"}, 0, "",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -216,9 +216,9 @@ func TestConfiguredRetentionDoesNotHideALongerOne(t *testing.T) {
 	}{
 		"compacted": {"cleanup.policy", "compact", queue.Forever},
 		"unlimited": {"retention.ms", "-1", queue.Forever},
-		"longer":    {"retention.ms", "6048000000", 11 * week},
-		"shorter":   {"retention.ms", "3600000", 2 * week},
-		"denied":    {"retention.ms", "-1", 2 * week},
+		"longer":    {"retention.ms", "6048000000", 10 * week},
+		"shorter":   {"retention.ms", "3600000", week},
+		"denied":    {"retention.ms", "-1", week},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

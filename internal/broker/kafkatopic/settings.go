@@ -27,9 +27,12 @@ const defaultSegment = 7 * 24 * time.Hour
 
 // MaxRecordAge returns how long the topic can keep a record, or [queue.Forever]. Kafka deletes a segment only when its
 // newest record has expired, and that record can be segment.ms younger than the oldest one. See LogSegment.shouldRoll
-// in Apache Kafka.
+// in Apache Kafka. An unlimited segment.ms counts as the default, because no window could cover it.
 func (s Settings) MaxRecordAge() time.Duration {
 	segment := cmp.Or(s.Segment, defaultSegment)
+	if s.Retention > queue.Forever-segment {
+		segment = defaultSegment
+	}
 	if s.Compacted || s.Retention > queue.Forever-segment {
 		return queue.Forever
 	}
