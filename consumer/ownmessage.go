@@ -19,12 +19,12 @@ import (
 func (t *deliveryTask) deadLetterOwnMessage() queue.Settlement {
 	t.Event.Outcome = outcome.KeyReuse // as for a record of SendTx or an HTTP route
 	t.Event.Skipped = false
-	return deadLetterSettlement(deadletter.OperationNameShared, "the operation under this key sent this message, "+
-		"so its work may not have been done; keep the message and follow "+dlqmeta.SharedNameDocLink)
+	return deadLetterSettlement(deadletter.OperationNameShared, "the operation under this key sent this message; "+
+		dlqmeta.RedriveAdvice(deadletter.OperationNameShared))
 }
 
 // wasSentBy reports whether the message is one of rec's own outbox messages, as when an API calls dedupe.Do with the
-// worker's operation name. In that case rec shows only that the work was requested, so it must not be skipped.
+// worker's operation name. In that case rec may show only that the work was requested, so it must not be skipped.
 func (t *deliveryTask) wasSentBy(rec *store.Record) bool {
 	m := t.Message
 	attribute := func(name string) string {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"path/filepath"
 	"strconv"
 	"testing"
 	"time"
@@ -54,5 +55,19 @@ func TestMessageOfDoIsNotRedrivenAfterItWasResentUnderANewKey(t *testing.T) {
 		time.Sleep(time.Hour)
 		b.redriveAll(exitRejected)
 		b.wantPaid(1200)
+	})
+}
+
+// An API pays under the worker's name, as it must, and also sends the order to the worker's queue.
+func TestDoThatPaysKeepsItsNameAndStopsSending(t *testing.T) {
+	withBank(t, func(t *testing.T, b *bank) {
+		b.acceptWithDo("order-1", 1200) // The bank counts only the worker's payments.
+		b.exec("discard --queue refunds -o refund -t acme order-1 --reason paid --yes --force --save "+
+			filepath.Join(t.TempDir(), "discarded.jsonl"), 0)
+		basetest.WantEqual(t, "dead letters", b.dlqDepth(), 0)
+		b.order("order-1", 1200)
+		b.order("order-2", 500)
+		b.wantPaid(500)
+		basetest.WantEqual(t, "dead letters", b.dlqDepth(), 0)
 	})
 }

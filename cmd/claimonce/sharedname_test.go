@@ -70,7 +70,7 @@ func TestASharedNameIsFixedByRenamingTheRoute(t *testing.T) {
 	withBank(t, func(t *testing.T, b *bank) {
 		b.order("order-0", 500)
 		b.post("refund", "order-1", 1200)
-		b.wantText("redrive --queue refunds", deadletter.OperationNameShared, "runbooks.md#claimoncedeadletters")
+		b.wantText("redrive --queue refunds", deadletter.OperationNameShared, "outbox.md#operation_name_shared")
 
 		for range 2 { // In the second round, the dead letter comes from the client's retry.
 			basetest.WantEqual(t, "dead letters", b.dlqDepth(), 1)
