@@ -32,7 +32,10 @@ func TestRetentionCapsLongDelay(t *testing.T) {
 		"log, backdated record":            {6 * hour, 0, 99 * hour, 99 * hour, 15 * minute, false},
 		"log, old record gets 15 minutes":  {10 * hour, 0, 8 * hour, 8 * hour, 15 * minute, false},
 		"log, cut short at the last tenth": {10 * hour, 0, 535 * minute, 535 * minute, 5 * minute, false},
-		"log, failing in the last tenth":   {10 * hour, 0, 9 * hour, 9 * hour, 15 * minute, true},
+		"log, failing in the last tenth":   {10 * hour, 0, 9 * hour, 9 * hour, 36 * second, false},
+		"log, after its share":             {10 * hour, 0, 9*hour + minute, 9 * hour, 15 * minute, true},
+		"log, six and a half days old":     {168 * hour, 0, 156 * hour, 156 * hour, 259200 * time.Millisecond, false},
+		"log, in the last twentieth":       {10 * hour, 0, 570 * minute, 570 * minute, 15 * minute, true},
 		"log, record has not failed":       {6 * hour, 0, 99 * hour, healthy, 12 * hour, false},
 	} {
 		r := retrypolicy.Retention{Start: start, Period: c.period, Visibility: c.visibility}
@@ -43,6 +46,19 @@ func TestRetentionCapsLongDelay(t *testing.T) {
 		if got, ending := r.Limit(12*hour, now), r.IsPastDeadline(now); got != c.want || ending != c.ending {
 			t.Errorf("%s: got %v and ending %t, want %v and %t", name, got, ending, c.want, c.ending)
 		}
+	}
+}
+
+func TestRunOfFailingRecordsLeavesTimeForTheRecordsBehindIt(t *testing.T) {
+	t.Parallel()
+	r := retrypolicy.Retention{Start: time.Now(), Period: 168 * hour}
+	now := r.Start.Add(144 * hour)
+	for range 5000 {
+		r.FailingSince = now.Add(second)
+		now, _ = r.Deadline()
+	}
+	if left := r.Start.Add(r.Period).Sub(now); left < 7*hour {
+		t.Errorf("got %v until the next record expires, want at least 7 hours", left)
 	}
 }
 
