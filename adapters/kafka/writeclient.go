@@ -11,8 +11,8 @@ import (
 )
 
 // A writeClient holds a franz-go client, and replaces it after the broker has refused it a producer id. franz-go keeps
-// that refusal for the life of the client (see doInitProducerID in pkg/kgo/producer.go), so writes would otherwise fail
-// until a restart, even after the permission has been granted.
+// any non-retriable answer to that request for the life of the client (see doInitProducerID in pkg/kgo/producer.go), so
+// writes would otherwise fail until a restart, even after the cause has been fixed.
 //
 // A writeClient is safe for concurrent use, and creates no client once it is closed.
 type writeClient struct {
@@ -48,10 +48,18 @@ func (w *writeClient) current() *kgo.Client {
 func (w *writeClient) withProducerID(f func(*kgo.Client) error) error {
 	client := w.replaceIfRefused()
 	err := f(client)
-	if errors.Is(err, kerr.ClusterAuthorizationFailed) {
+	if mayBeRefusal(err) {
 		w.markRefused(client)
 	}
 	return err
+}
+
+// mayBeRefusal reports whether err is a broker's final answer that does not concern the record or its topic. Replacing
+// the client for those would fail its other writes in vain.
+func mayBeRefusal(err error) bool {
+	answer, ok := errors.AsType[*kerr.Error](err)
+	return ok && !answer.Retriable && !isRecordError(err) &&
+		!errors.Is(err, kerr.TopicAuthorizationFailed) && !errors.Is(err, kerr.InvalidTopicException)
 }
 
 func (w *writeClient) markRefused(client *kgo.Client) {

@@ -112,6 +112,38 @@ func TestDeadLettersRecoverAfterProducerIDIsGranted(t *testing.T) {
 	})
 }
 
+func TestDeadLettersRecoverAfterOneFailedRequestForAProducerID(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newFixture(t, 1)
+		x.Fault(kfake.Fault{
+			Keys: []kmsg.Key{kmsg.InitProducerID}, TopLevel: true, Err: kerr.UnknownServerError, Count: 1,
+		})
+		x.start()
+		x.produce(&kgo.Record{Value: []byte("no key")})
+		x.await("the record is dead-lettered", 5*time.Minute, func() bool { return x.committed()[0] == 1 })
+	})
+}
+
+func TestDeniedTopicDoesNotReplaceTheClient(t *testing.T) {
+	t.Parallel()
+	withSender(t, func(t *testing.T, x *senderFixture) {
+		var requests atomic.Int32
+		x.Fault(kfake.Fault{
+			Keys: []kmsg.Key{kmsg.InitProducerID}, Observe: true, Count: -1,
+			When: func(kmsg.Request) bool { return requests.Add(1) > 0 },
+		})
+		x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.TopicAuthorizationFailed, Count: -1})
+		for range 3 {
+			if x.Send(t.Context(), outboxBatch(outboxMessage("a", "", 0))) == nil {
+				t.Fatal("got no error for a denied topic")
+			}
+			time.Sleep(time.Minute)
+		}
+		basetest.WantEqual(t, "requests for a producer id", requests.Load(), 1)
+	})
+}
+
 func TestCheckWarnsOnlyIfANeededProducerIDIsRefused(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
