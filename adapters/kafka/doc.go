@@ -28,8 +28,8 @@
 //
 // During a rebalance, running handlers get up to ten seconds to finish. A handler that takes longer keeps running, and
 // the partition's new owner defers that record until the handler is done. The default balancer is cooperative-sticky.
-// To use the Kafka 4 rebalance protocol (KIP-848), add [kgo.ServerSideBalancer] to [Config].Options on every member of
-// the group.
+// To use the newer rebalance protocol (KIP-848), add [kgo.ServerSideBalancer] to [Config].Options on every member of
+// the group. franz-go recommends it only on Kafka 4.3 or later, because earlier brokers can reject its commits.
 //
 // Stop the workers before you delete and recreate a topic. With brokers older than Kafka 3.1, a running worker can
 // mistake the new topic for the old one and miss records.

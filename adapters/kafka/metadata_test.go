@@ -101,6 +101,7 @@ func TestDeadLetterExplainsBackdatedRecordTimestamp(t *testing.T) {
 		record := job("refund", "refund", 0)
 		record.Timestamp = time.Now().AddDate(0, -2, 0) // the time of the purchase
 		x.produce(record)
+		x.startGroupAtBeginning(1)
 		x.start()
 		x.await("the record is settled", time.Minute, func() bool { return x.committed()[0] == 1 })
 		dead := x.dead()
@@ -145,6 +146,7 @@ func TestLostOffsetsDoNotRerunOperations(t *testing.T) {
 			}
 		})
 		time.Sleep(6 * 24 * time.Hour)
+		x.startGroupAtBeginning(2)
 		x.start()
 		x.await("all records are reread", time.Minute, end)
 		x.wantRanOnce(1000)

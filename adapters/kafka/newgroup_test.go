@@ -28,17 +28,22 @@ func (x *fixture) produceDated(id string, at time.Time) {
 	x.produce(r)
 }
 
-// commitFor commits an offset on partition 0 for a group that has no members.
-func (x *fixture) commitFor(group string, offset int64) {
+// commitFor commits an offset on the first partitions for a group that has no members.
+func (x *fixture) commitFor(group string, offset int64, partitions int32) {
 	x.t.Helper()
 	var offsets kadm.Offsets
-	offsets.AddOffset(x.kafka.Topic, 0, offset, -1)
+	for partition := range partitions {
+		offsets.AddOffset(x.kafka.Topic, partition, offset, -1)
+	}
 	x.withAdmin(func(admin *kadm.Client) {
 		x.await("the offset is committed", time.Minute, func() bool { // A new broker may still be loading its groups.
 			return admin.CommitAllOffsets(x.t.Context(), group, offsets) == nil
 		})
 	})
 }
+
+// startGroupAtBeginning does what claimonce start-group does for a worker that must run old records.
+func (x *fixture) startGroupAtBeginning(partitions int32) { x.commitFor(x.kafka.Group, 0, partitions) }
 
 // checkWorker runs the startup check of a worker whose Job has the given recovery.
 func (x *fixture) checkWorker(recovery dedupe.Recovery) error {
@@ -54,7 +59,7 @@ func (x *fixture) checkWorker(recovery dedupe.Recovery) error {
 func groupScenarios() map[string]func(*testing.T, *fixture) {
 	return map[string]func(*testing.T, *fixture){
 		"a new group is refused until it has offsets":        newGroupIsRefusedUntilItHasOffsets,
-		"a new group starts on a backlog that nobody read":   newGroupStartsOnUnreadBacklog,
+		"a new group starts on a recent backlog":             newGroupStartsOnRecentBacklog,
 		"a worker that was idle on its first run restarts":   idleWorkerRestarts,
 		"another group's retry is dead-lettered":             otherGroupsRetryIsDeadLettered,
 		"the default reconcile group includes the cluster":   reconcileGroupIncludesCluster,
@@ -78,16 +83,14 @@ func TestGroupScenarios(t *testing.T) {
 }
 
 func newGroupIsRefusedUntilItHasOffsets(t *testing.T, x *fixture) {
-	old := "old-" + x.kafka.Group
-	x.produceDated("paid", time.Now().Add(-time.Hour))
+	x.produceDated("paid", time.Now().Add(-2*time.Hour)) // The old consumer has left no offsets.
 	x.produceDated("owed", time.Now())
-	x.commitFor(old, 1)
 
 	err := x.checkWorker(dedupe.AtMostOnce())
 	if !errors.Is(err, queue.ErrMisconfigured) {
 		t.Fatalf("got %v, want ErrMisconfigured", err)
 	}
-	for _, want := range []string{"the group " + old + " has", "copy its offsets", "--to-earliest"} {
+	for _, want := range []string{"claimonce start-group", "--copy-from", "--at beginning"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("got %q, want %q in it", err, want)
 		}
@@ -95,15 +98,15 @@ func newGroupIsRefusedUntilItHasOffsets(t *testing.T, x *fixture) {
 	basetest.Must(t, x.checkWorker(dedupe.AtLeastOnce())) // A repeatable job may run the old records again.
 	basetest.WantEqual(t, "offsets committed by the checks", len(x.committed()), 0)
 
-	x.commitFor(x.kafka.Group, 1)
+	x.commitFor(x.kafka.Group, 1, 1)
 	x.start()
 	x.await("the new record has run", time.Minute, func() bool { return x.committed()[0] == 2 })
 	x.wantRanOnce(1)
 }
 
-func newGroupStartsOnUnreadBacklog(t *testing.T, x *fixture) {
-	x.produceDated("owed", time.Now().Add(-time.Hour))
-	x.commitFor("idle-"+x.kafka.Group, 0)
+func newGroupStartsOnRecentBacklog(t *testing.T, x *fixture) {
+	x.produceDated("owed", time.Now().Add(-30*time.Minute))
+	x.commitFor("audit-"+x.kafka.Group, 1, 1)
 	basetest.Must(t, x.checkWorker(dedupe.AtMostOnce()))
 }
 
@@ -113,26 +116,24 @@ func idleWorkerRestarts(t *testing.T, x *fixture) {
 	first.stop()
 	basetest.WantEqual(t, "the committed offset", x.committed()[0], 0)
 
-	x.produceDated("owed", time.Now().Add(-time.Hour))
-	x.commitFor("audit-"+x.kafka.Group, 1)
+	x.produceDated("owed", time.Now().Add(-2*time.Hour))
 	x.start()
 	x.await("the record has run", time.Minute, func() bool { return len(x.ran()) == 1 })
 }
 
-func TestNewGroupIsRefusedUnlessTheRecordsThatOthersReadAreRecent(t *testing.T) {
+func TestNewGroupIsRefusedUnlessAllRecordsAreRecent(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		timestamp func() time.Time
 		want      error
 	}{
-		"recent":          {time.Now, nil},
-		"two minutes old": {func() time.Time { return time.Now().Add(-2 * time.Minute) }, queue.ErrMisconfigured},
+		"59 minutes old":  {func() time.Time { return time.Now().Add(-59 * time.Minute) }, nil},
+		"61 minutes old":  {func() time.Time { return time.Now().Add(-61 * time.Minute) }, queue.ErrMisconfigured},
 		"in microseconds": {func() time.Time { return time.UnixMilli(time.Now().UnixMicro()) }, queue.ErrMisconfigured},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			x := newFixture(t, 1)
 			x.produceDated("first", c.timestamp())
-			x.commitFor("other", 1)
 			if err := x.checkWorker(dedupe.AtMostOnce()); !errors.Is(err, c.want) {
 				t.Errorf("%s: got %v, want %v", name, err, c.want)
 			}
@@ -140,21 +141,32 @@ func TestNewGroupIsRefusedUnlessTheRecordsThatOthersReadAreRecent(t *testing.T) 
 	}
 }
 
-func TestFailureToListGroupsDelaysOnlyANewGroup(t *testing.T) {
+func TestFailingLeaderDelaysOnlyANewGroup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		x := newFixture(t, 1)
-		keys := []kmsg.Key{kmsg.ListGroups}
-		fault := x.Fault(kfake.Fault{Keys: keys, Err: kerr.ClusterAuthorizationFailed, Count: -1})
-		basetest.Must(t, x.checkWorker(dedupe.AtMostOnce()))
-		fault.Remove()
-
-		x.Fault(kfake.Fault{Keys: keys, Err: kerr.CoordinatorLoadInProgress, Count: -1})
+		x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.ListOffsets}, Err: kerr.LeaderNotAvailable, Count: -1})
 		if err := x.checkWorker(dedupe.AtMostOnce()); err == nil || errors.Is(err, queue.ErrMisconfigured) {
 			t.Errorf("got %v, want an error that the worker retries", err)
 		}
-		x.commitFor(x.kafka.Group, 0)
+		x.startGroupAtBeginning(1)
 		basetest.Must(t, x.checkWorker(dedupe.AtMostOnce()))
+	})
+}
+
+// The offsets show the operator tools which topics the group reads.
+func TestJobWorkerCommitsStartOffsetsOfItsEmptyTopics(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newFixture(t, 1)
+		x.kafka.Retry = "retry"
+		source := x.kafka.source()
+		defer func() { basetest.Must(t, source.Close(t.Context())) }()
+		basetest.Must(t, source.Check(t.Context()))
+		ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
+		defer cancel()
+		_, _ = source.Receive(ctx, 1)
+		basetest.WantEqual(t, "topics with offsets", len(x.GroupInfo(x.kafka.Group).Commits), 2)
 	})
 }
 

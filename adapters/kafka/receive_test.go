@@ -18,7 +18,7 @@ func TestWorkerWarnsOfOldRecordsWithoutACommittedOffset(t *testing.T) {
 		x.kafka.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		warnings := func() int { return strings.Count(log.String(), "no committed offset") }
 		x.produceJobs(0, 3)
-		time.Sleep(time.Hour)
+		time.Sleep(30 * time.Minute) // With older records, the worker would not start.
 
 		tool := x.kafka.source()
 		_, err := tool.Receive(t.Context(), 1)

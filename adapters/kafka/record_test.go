@@ -43,6 +43,7 @@ func TestRecordDatedAfterTheYear9999IsRetried(t *testing.T) {
 func oldTimestampInMicrosecondsIsRejected(t *testing.T, x *fixture) {
 	x.produceDated("old", time.UnixMilli(time.Now().AddDate(0, -2, 0).UnixMicro()))
 	x.produceDated("new", time.UnixMilli(time.Now().UnixMicro()))
+	x.startGroupAtBeginning(1)
 	x.start()
 	x.await("the records are settled", time.Minute, func() bool { return x.committed()[0] == 2 })
 	x.wantRanOnce(1)

@@ -43,6 +43,7 @@ func TestDocumentedACLsAreSufficient(t *testing.T) {
 	s.startWorker()
 	s.run("operator", "send order-1 {}", 0)
 	s.awaitRecords(s.retries, 1)
+	s.run("viewer", "doctor --group "+s.group, 0, "a lag of 1 in the topic "+s.retries)
 	s.awaitRecords(s.deadLetters, 1)
 
 	for user, flags := range map[string]string{"worker": " --as-worker --sample", "viewer": "", "operator": ""} {
@@ -82,7 +83,12 @@ type fixture struct {
 
 func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	s := &fixture{cluster: newCluster(t), program: filepath.Join(t.TempDir(), "claimonce")}
+	return newFixtureOn(t, newCluster(t))
+}
+
+func newFixtureOn(t *testing.T, c *cluster) *fixture {
+	t.Helper()
+	s := &fixture{cluster: c, program: filepath.Join(t.TempDir(), "claimonce")}
 	mustRun(t, "go", "-C", "../../cmd/claimonce", "build", "-o", s.program)
 	aws := httptest.NewServer(awstest.New())
 	t.Cleanup(aws.Close)
@@ -135,9 +141,13 @@ func (s *fixture) refund(context.Context, any) error {
 }
 
 func (s *fixture) command(user, line string) *exec.Cmd {
-	args := slices.Concat(strings.Fields(line), loginFlags(user), []string{"-o", "refund", "--topic", s.topic})
-	if args[0] != "send" {
-		args = append(args, "--dead-letters", s.deadLetters)
+	args := slices.Concat(strings.Fields(line), loginFlags(user), []string{"--topic", s.topic})
+	switch args[0] {
+	case "start-group":
+	case "send":
+		args = append(args, "-o", "refund")
+	default:
+		args = append(args, "-o", "refund", "--dead-letters", s.deadLetters)
 	}
 	return exec.CommandContext(s.t.Context(), s.program, args...)
 }

@@ -21,10 +21,10 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
-const password = "test-password"
+const password = "restricted-secret" // as in tests/tools/kafka/node.sh
 
 // A cluster is a Kafka cluster with fresh topics and three users. The operator authenticates with a client certificate,
-// and the worker and the viewer use SCRAM.
+// and the worker and the viewer use SCRAM. A cluster without TLS has one SASL user, who gets the ACLs of all three.
 type cluster struct {
 	t     *testing.T
 	admin *kadm.Client
@@ -34,10 +34,21 @@ type cluster struct {
 
 func newCluster(t *testing.T) *cluster {
 	t.Helper()
-	if os.Getenv("CLAIMONCE_KAFKA_TLS_DIR") == "" {
+	if !hasTLS() {
 		t.Skip("requires the environment variables printed by tests/tools/kafka/kafka.sh up --tls")
 	}
-	admin, err := kadm.NewOptClient(kgo.SeedBrokers(os.Getenv("CLAIMONCE_KAFKA_BROKERS")))
+	return openCluster(t)
+}
+
+func hasTLS() bool { return os.Getenv("CLAIMONCE_KAFKA_TLS_DIR") != "" }
+
+func addresses(variable string) []string { return strings.Split(os.Getenv(variable), ",") }
+
+// openCluster creates topics with one unreplicated partition on each broker.
+func openCluster(t *testing.T) *cluster {
+	t.Helper()
+	brokers := addresses("CLAIMONCE_KAFKA_BROKERS")
+	admin, err := kadm.NewOptClient(kgo.SeedBrokers(brokers...))
 	basetest.Must(t, err)
 	t.Cleanup(admin.Close)
 	name := "refunds-" + rand.Text()[:8]
@@ -48,7 +59,7 @@ func newCluster(t *testing.T) *cluster {
 
 	// A broker applies changes in order, so once the topics are visible, the users and their ACLs are too.
 	topics := []string{c.topic, c.deadLetters, c.retries}
-	created, err := admin.CreateTopics(t.Context(), 1, 1, nil, topics...)
+	created, err := admin.CreateTopics(t.Context(), int32(len(brokers)), 1, nil, topics...)
 	basetest.Must(t, err)
 	basetest.Must(t, created.Error())
 	c.await("the topics exist", func() bool {
@@ -90,6 +101,9 @@ func (c *cluster) grantDocumentedACLs() {
 func (c *cluster) grant(user, operation, resource string) {
 	op, err := kmsg.ParseACLOperation(operation)
 	basetest.Must(c.t, err)
+	if !hasTLS() {
+		user = "restricted"
+	}
 	acl := kadm.NewACLs().Allow("User:" + user).AllowHosts("*").Operations(op)
 	switch resource {
 	case "each topic":
@@ -131,6 +145,9 @@ func (c *cluster) loginOptions(user string) []kgo.Opt {
 }
 
 func loginFlags(user string) []string {
+	if !hasTLS() {
+		return []string{"--brokers", os.Getenv("CLAIMONCE_KAFKA_SASL_BROKERS"), "--sasl-user", "restricted"}
+	}
 	if user == "operator" {
 		return []string{
 			"--brokers", os.Getenv("CLAIMONCE_KAFKA_MTLS_BROKERS"), "--tls-ca", tlsFile("ca.pem"),

@@ -3,4 +3,6 @@
 //
 //	eval "$(bash tests/tools/kafka/kafka.sh up --tls)"
 //	go test -tags integration ./tests/kafkaacl
+//
+// TestOneOfThreeBrokersIsUnreachable needs the cluster of kafka.sh up --nodes 3 instead.
 package kafkaacl

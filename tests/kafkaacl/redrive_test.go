@@ -44,6 +44,23 @@ func TestRedriveToASharedTopicIsRefusedOnlyIfTheOperatorMayDescribeItsGroups(t *
 	s.await("both refunds are paid", func() bool { return s.payments.Load() == 2 })
 }
 
+func TestRedriveToAPrivateTopicWaitsForAWorkerThatReadsIt(t *testing.T) {
+	s := newFixture(t)
+	s.deadLetterJobs("order-1")
+	shared := s.topic
+	s.topic += ".private"
+	s.grantDocumentedACLs()
+	_, err := s.admin.CreateTopic(t.Context(), 1, 1, nil, s.topic)
+	basetest.Must(t, err)
+	redrive := "redrive --yes --renamed-topic " + shared + "=" + s.topic
+	s.run("operator", redrive, exitIncomplete, "no consumer group is known to read")
+
+	s.runInBackground(s.newPayer(s.workerConfig()))
+	s.awaitCommit(0, 0)
+	s.run("operator", redrive, 0, "redriven to "+s.topic+": 1")
+	s.awaitCommit(0, 1)
+}
+
 func TestDiscardedJobIsNotRedrivenAfterKafkaForgetsTheDiscard(t *testing.T) {
 	s := newFixture(t)
 	s.deadLetterJobs("order-1")
@@ -85,9 +102,5 @@ func (s *fixture) deadLetterJobs(keys ...string) {
 		s.run("operator", "send "+key+" {}", 0)
 	}
 	s.awaitRecords(s.deadLetters, int64(len(keys)))
-	s.await("the worker has committed", func() bool {
-		commits, _ := s.admin.FetchOffsets(s.t.Context(), s.group)
-		commit, _ := commits.Lookup(s.topic, 0)
-		return commit.At == int64(len(keys))
-	})
+	s.awaitCommit(0, int64(len(keys)))
 }

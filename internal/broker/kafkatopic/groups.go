@@ -49,6 +49,17 @@ func ListReaders(ctx context.Context, client *kgo.Client, topics ...string) (map
 	return readers, err
 }
 
+// FetchCommits returns a group's committed offsets, which are empty if the group does not exist. A broker silently omits
+// the topics that the user may not describe.
+func FetchCommits(ctx context.Context, client *kgo.Client, group string) (kadm.Offsets, error) {
+	fetched, err := kadm.NewClient(client).FetchOffsets(ctx, group)
+	if err = cmp.Or(err, fetched.Error()); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+		return nil, fmt.Errorf("read the offsets of the group %s: %w", group, err)
+	}
+	fetched.KeepFunc(func(commit kadm.OffsetResponse) bool { return commit.At >= 0 })
+	return fetched.Offsets(), nil
+}
+
 func committedOffsets(commits map[int32]kadm.OffsetResponse) map[int32]int64 {
 	offsets := map[int32]int64{}
 	for partition, commit := range commits {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -82,13 +83,15 @@ func (c *checker) checkKafka(ctx context.Context) {
 		return
 	}
 	defer client.Close()
+	hasFailed := slices.ContainsFunc(c.Findings, func(f Finding) bool { return f.IsError })
+	c.checkLeaders(ctx, client)
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	hasFailed := slices.ContainsFunc(c.Findings, func(f Finding) bool { return f.IsError })
 	err = errors.Join(c.checkTopicSettings(ctx, client), c.checkGroupOffsets(ctx, client))
 	if !hasFailed { // If the startup check failed, it most likely reported the same cause.
 		c.addErrors(err)
 	}
+	c.checkOtherTopics(ctx, client)
 	c.checkSharedTopics(ctx, client)
 	if c.AsWorker {
 		_, _, err := client.ProducerID(ctx)
@@ -98,6 +101,27 @@ func (c *checker) checkKafka(ctx context.Context) {
 	} else {
 		c.Skipped = append(c.Skipped, "the worker's ACLs (--as-worker)")
 	}
+}
+
+// checkLeaders asks the leader of every partition, because any one broker can answer the other checks. It has its own
+// timeout, which an unreachable leader uses up.
+func (c *checker) checkLeaders(ctx context.Context, client *kgo.Client) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	listed := kafkatopic.ListBounds(ctx, client, false, c.allTopics()...)
+	var silent []string
+	var cause error
+	for _, topic := range listed.Topics.Sorted() { // The startup check reports a topic that cannot be described.
+		for _, p := range topic.Partitions.Sorted() {
+			if _, err := listed.Of(p.Topic, p.Partition); err != nil {
+				silent = append(silent, fmt.Sprintf("%s/%d", p.Topic, p.Partition))
+				cause = err
+			}
+		}
+	}
+	c.addErrorFindingIf(cause != nil,
+		fmt.Sprintf("the leader of %s does not answer: %v", strings.Join(silent, ", "), cause),
+		"check that every broker is running, and is reachable from here at its advertised address")
 }
 
 func (c *checker) checkTopicSettings(ctx context.Context, client *kgo.Client) error {
@@ -140,11 +164,11 @@ func (c *checker) checkGroupOffsets(ctx context.Context, client *kgo.Client) err
 		return fmt.Errorf("cannot %w", err)
 	}
 	replays, err := kafkatopic.FindReplays(ctx, client, group, topics)
-	if err != nil && !kafkatopic.IsDenied(err) {
+	if err != nil {
 		return fmt.Errorf("cannot %w", err)
 	}
 	for _, r := range replays {
-		c.addErrorFindingIf(true, r.Problem()+", and only a worker of repeatable jobs will start", r.Fix())
+		c.addErrorFindingIf(true, r.Problem()+", and only a worker of repeatable jobs will start", r.Fix(c.Worker.Kafka.Brokers))
 		topics = slices.DeleteFunc(topics, func(topic string) bool { return topic == r.Topic })
 	}
 	for _, topic := range topics {
@@ -154,6 +178,32 @@ func (c *checker) checkGroupOffsets(ctx context.Context, client *kgo.Client) err
 	}
 	c.markChecked("the group " + group)
 	return nil
+}
+
+// checkOtherTopics warns about records that the group has left unfinished in a topic that is not the worker's, as
+// happens when a deploy removes the retry topic. doctor cannot tell whether the worker still reads that topic.
+func (c *checker) checkOtherTopics(ctx context.Context, client *kgo.Client) {
+	group := c.Worker.Kafka.Group
+	if group == "" {
+		return
+	}
+	commits, _ := kafkatopic.FetchCommits(ctx, client, group) // checkGroupOffsets reports a failure.
+	for _, topic := range slices.Sorted(maps.Keys(commits)) {
+		if slices.Contains(c.Worker.Kafka.Topics, topic) {
+			continue
+		}
+		listed := kafkatopic.ListBounds(ctx, client, false, topic)
+		var lag int64
+		for partition, commit := range commits[topic] {
+			if bounds, err := listed.Of(topic, partition); err == nil {
+				lag += max(bounds.End-max(commit.At, bounds.Start), 0)
+			}
+		}
+		c.addWarningFindingIf(lag > 0,
+			fmt.Sprintf("the group %s has a lag of %d in the topic %s, "+
+				"and those records never run unless a worker reads it", group, lag, topic),
+			"if it is or was the worker's retry topic, keep it in Config.Retry until its lag is 0")
+	}
 }
 
 // checkSharedTopics warns about each topic to which a redrive would be refused, so that the user can add a private
