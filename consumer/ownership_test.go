@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -58,6 +60,26 @@ func TestKeyThatAnotherSubscriberCompletedIsNotSkipped(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestPayerWarnsOnceOfAnotherSubscriberWhoseKeysItSkips(t *testing.T) {
+	t.Parallel()
+	withDeployEnv(t, func(t *testing.T, s *deployEnv) {
+		for _, c := range []struct {
+			source   string
+			warnings int
+		}{{"blue", 0}, {"green", 1}} {
+			var log basetest.SyncBuffer
+			s.send()
+			s.send()
+			s.runFor(time.Minute, consumer.Config{
+				Source: namedSource{s.queue.Source(), c.source}, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+				Handler: refundCall(s.bank.withKey), Recovery: dedupe.SameKey(oneDay),
+			})
+			basetest.WantEqual(t, "warnings of "+c.source, strings.Count(log.String(), "completed_by="), c.warnings)
+		}
+		s.want("refund", "completed")
+	})
 }
 
 func TestReconcilerSendsOnlyItsOwnGroupsOutboxMessages(t *testing.T) {

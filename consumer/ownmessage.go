@@ -40,6 +40,18 @@ func (t *deliveryTask) wasSentBy(rec *store.Record) bool {
 		return path.Base(sent.To) == cmp.Or(m.Topic, queueName) &&
 			sent.Key == attribute(queue.DefaultKeyAttribute) &&
 			sent.Operation == attribute(queue.DefaultOperationAttribute) &&
-			(bodyUnreadable || bytes.Equal(sent.Body, m.Body))
+			(bodyUnreadable || bytes.Equal(sent.Body, m.Body)) &&
+			hasAttributes(m, sent.Attributes)
 	})
+}
+
+// hasAttributes tells a message that a handler forwarded to its own queue from a duplicate of that handler's input,
+// which may differ only in a routing attribute. It ignores additional attributes, because senders add their own.
+func hasAttributes(m *queue.Message, attributes map[string]string) bool {
+	for name, want := range attributes {
+		if got, _, err := m.Attribute(name); err == nil && got != want {
+			return false
+		}
+	}
+	return true
 }

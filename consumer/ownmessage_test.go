@@ -28,6 +28,15 @@ func TestMessageIsNotSkippedBecauseOfTheRecordThatSentIt(t *testing.T) {
 		"another sender":         {dedupe.OutboxMessage{To: "payments"}, store.ReplayStored, "other", false},
 		"a receipt":              {dedupe.OutboxMessage{To: "receipts"}, store.ReplayNever, "k", false},
 		"a next stage, same key": {dedupe.OutboxMessage{To: "payments", Operation: "book"}, "", "k", false},
+		"its own attributes": {
+			dedupe.OutboxMessage{To: "payments", Attributes: map[string]string{"stage": "pay"}}, "", "k", true,
+		},
+		"another routing attribute": {
+			dedupe.OutboxMessage{To: "payments", Attributes: map[string]string{"Stage": "book"}}, "", "k", false,
+		},
+		"an added routing attribute": {
+			dedupe.OutboxMessage{To: "payments", Attributes: map[string]string{"Next": "book"}}, "", "k", false,
+		},
 	} {
 		inBubble(t, func(t *testing.T, h *harness) {
 			api, err := dedupe.NewClient(h.Store, dedupe.Config{Sender: outbox.SendFunc(accept)})
@@ -41,7 +50,7 @@ func TestMessageIsNotSkippedBecauseOfTheRecordThatSentIt(t *testing.T) {
 			basetest.Must(t, err)
 			m := message("k", body)
 			m.Topic = "payments"
-			m.Attributes = append(m.Attributes, attr("Operation-Key", c.senderKey))
+			m.Attributes = append(m.Attributes, attr("Operation-Key", c.senderKey), attr("Stage", "pay"))
 			h.Queue.Send(m)
 			h.RunWorkerFor(time.Minute)
 			h.WantNoHandlerRuns()
