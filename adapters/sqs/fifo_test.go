@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -32,6 +33,40 @@ func TestStandardQueueHasNoGroups(t *testing.T) {
 		}
 		if m := h.take(h.open(adapter.Config{}), 1)[0]; m.Group != "" {
 			t.Errorf("got group %q, want none", m.Group)
+		}
+	})
+}
+
+// An extension that hangs takes a third of the timeout, and its retry must still come in time.
+func TestFIFOMessagesAreHiddenForAtLeastAMinuteByDefault(t *testing.T) {
+	for _, c := range []struct {
+		in               func(*testing.T, func(*testing.T, *harness))
+		configured, want time.Duration
+	}{{inFIFO, 0, time.Minute}, {inFIFO, 20 * time.Second, 20 * time.Second}, {inBubble, 0, 30 * time.Second}} {
+		c.in(t, func(t *testing.T, h *harness) {
+			s := h.open(adapter.Config{VisibilityTimeout: c.configured})
+			h.sendTo("a", "a0")
+			m := h.take(s, 1)[0]
+			time.Sleep(c.want - time.Second)
+			if err := s.Extend(t.Context(), m); err != nil {
+				t.Fatal(err)
+			}
+			start := time.Now()
+			h.take(s, 1)
+			if got, told := time.Since(start).Round(5*time.Second), s.Describe().VisibilityTimeout; got != c.want ||
+				told != c.want {
+				t.Errorf("got a redelivery after %v and a timeout of %v, want %v", got, told, c.want)
+			}
+		})
+	}
+}
+
+func TestAdoptedFIFOMessagesKeepTheQueuesTimeout(t *testing.T) {
+	inFIFO(t, func(t *testing.T, h *harness) {
+		s := h.open(adapter.Config{})
+		_, err := s.Adopt(t.Context(), "arn:aws:sqs:us-east-1:123456789012:"+path.Base(h.queue), nil)
+		if got := s.Describe().VisibilityTimeout; got != 30*time.Second || err != nil {
+			t.Errorf("got %v, %v, want the queue's 30 seconds", got, err)
 		}
 	})
 }
@@ -131,7 +166,7 @@ func TestStandardReceiveIsNotRetried(t *testing.T) {
 // Reported elsewhere: a FIFO receipt handle expired before the delete. https://github.com/aws/aws-sdk-js/issues/1750
 func TestFIFODeleteWithExpiredHandleReturnsErrNotHeld(t *testing.T) {
 	inFIFO(t, func(t *testing.T, r *harness) {
-		s := r.open(adapter.Config{})
+		s := r.open(adapter.Config{VisibilityTimeout: 30 * time.Second})
 		r.sendTo("a", "a0", "a1")
 		msgs := r.take(s, 2)
 		elapse(31 * time.Second)

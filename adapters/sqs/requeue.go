@@ -23,7 +23,7 @@ func (s *Source) requeueDelay(ds []*delivery) (delay time.Duration) {
 	now := time.Now()
 	for _, d := range ds {
 		retention := retrypolicy.Retention{
-			Start: d.message.EnqueuedAt, Period: d.message.Retention, Visibility: s.cachedVisibility(),
+			Start: d.message.EnqueuedAt, Period: d.message.Retention, Visibility: s.cachedVisibility(d.adopted),
 		}
 		if retention.IsPastDeadline(now) {
 			return 0

@@ -112,7 +112,7 @@ func (s *Source) Extend(ctx context.Context, m *queue.Message) error {
 		// no ordering to protect, and interrupting the handler could leave the outcome unknown.
 		return s.wrapError(what, fmt.Errorf("%w: %w", errExpired, queue.ErrCannotExtend))
 	}
-	n := wholeSeconds(min(s.cachedVisibility(), left))
+	n := wholeSeconds(min(s.cachedVisibility(d.adopted), left))
 	return s.wrapError(what, s.visibilityChanges.submitAndWait(ctx, visibilityChange{d.handle, n}, nil,
 		func(err error) {
 			st := stateAfterNack(err)
