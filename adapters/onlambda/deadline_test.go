@@ -84,7 +84,7 @@ func TestAShortTimeoutIsRejectedWithAdvice(t *testing.T) {
 		short, cancel := context.WithTimeout(t.Context(), 8990*time.Millisecond)
 		defer cancel()
 		wantError(t, f(short, event), "has only 8.99s but needs 9s")
-		wantError(t, f(short, event), "raise the function's timeout to 30 s")
+		wantError(t, f(short, event), "raise it to that, and the visibility timeout to six times as much; otherwise")
 		enough, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		if err := f(enough, event); err != nil {
