@@ -5,6 +5,10 @@ variable "warm_write_units" {
   default = 15000
 }
 
+variable "own_key" {
+  default = true
+}
+
 variable "stopped" {
   default = false
 }
@@ -38,7 +42,7 @@ module "claimonce" {
   alarm_actions       = [aws_sns_topic.on_call.arn]
   ticket_actions      = [aws_sns_topic.tickets.arn]
   log_groups          = { refund = aws_cloudwatch_log_group.refunds.name }
-  kms_key_arn         = aws_kms_key.tables.arn
+  kms_key_arn         = var.own_key ? aws_kms_key.tables.arn : null
   warm_write_units    = var.warm_write_units
   deletion_protection = false
 
