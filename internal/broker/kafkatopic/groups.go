@@ -49,8 +49,8 @@ func ListReaders(ctx context.Context, client *kgo.Client, topics ...string) (map
 	return readers, err
 }
 
-// FetchCommits returns a group's committed offsets, which are empty if the group does not exist. A broker silently omits
-// the topics that the user may not describe.
+// FetchCommits returns a group's committed offsets, which are empty if the group does not exist. A broker silently
+// omits the topics that the user may not describe.
 func FetchCommits(ctx context.Context, client *kgo.Client, group string) (kadm.Offsets, error) {
 	fetched, err := kadm.NewClient(client).FetchOffsets(ctx, group)
 	if err = cmp.Or(err, fetched.Error()); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {

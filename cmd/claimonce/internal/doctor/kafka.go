@@ -168,7 +168,8 @@ func (c *checker) checkGroupOffsets(ctx context.Context, client *kgo.Client) err
 		return fmt.Errorf("cannot %w", err)
 	}
 	for _, r := range replays {
-		c.addErrorFindingIf(true, r.Problem()+", and only a worker of repeatable jobs will start", r.Fix(c.Worker.Kafka.Brokers))
+		c.addErrorFindingIf(true, r.Problem()+", and only a worker of repeatable jobs will start",
+			r.Fix(c.Worker.Kafka.Brokers))
 		topics = slices.DeleteFunc(topics, func(topic string) bool { return topic == r.Topic })
 	}
 	for _, topic := range topics {
