@@ -45,7 +45,11 @@ func TestFIFOMessagesAreHiddenForAtLeastAMinuteByDefault(t *testing.T) {
 	}{{inFIFO, 0, time.Minute}, {inFIFO, 20 * time.Second, 20 * time.Second}, {inBubble, 0, 30 * time.Second}} {
 		c.in(t, func(t *testing.T, h *harness) {
 			s := h.open(adapter.Config{VisibilityTimeout: c.configured})
-			h.sendTo("a", "a0")
+			if strings.HasSuffix(h.queue, ".fifo") {
+				h.sendTo("a", "a0")
+			} else {
+				h.send("a0")
+			}
 			m := h.take(s, 1)[0]
 			time.Sleep(c.want - time.Second)
 			if err := s.Extend(t.Context(), m); err != nil {
