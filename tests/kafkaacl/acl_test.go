@@ -43,6 +43,10 @@ func TestDocumentedACLsAreSufficient(t *testing.T) {
 	s.startWorker()
 	s.run("operator", "send order-1 {}", 0)
 	s.awaitRecords(s.retries, 1)
+	s.await("the group has an offset on the retry topic", func() bool {
+		commits, _ := s.admin.FetchOffsets(t.Context(), s.group)
+		return len(commits[s.retries]) > 0
+	})
 	s.run("viewer", "doctor --group "+s.group, 0, "a lag of 1 in the topic "+s.retries)
 	s.awaitRecords(s.deadLetters, 1)
 
