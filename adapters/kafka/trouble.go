@@ -47,7 +47,7 @@ func (s *Source) alertOnTrouble(ctx context.Context) {
 		"partitions cannot be read, because their leader does not answer": func(p *assignedPartition) *trouble {
 			return &p.leaderTrouble
 		},
-		"offsets cannot be committed, so a restart would read their records again": func(p *assignedPartition) *trouble {
+		"offsets cannot be committed, so a restart would reread their records": func(p *assignedPartition) *trouble {
 			return &p.commitTrouble
 		},
 	} {
