@@ -19,12 +19,12 @@ import (
 func (t *deliveryTask) deadLetterOwnMessage() queue.Settlement {
 	t.Event.Outcome = outcome.KeyReuse // as for a record of SendTx or an HTTP route
 	t.Event.Skipped = false
-	return deadLetterSettlement(deadletter.OperationNameShared, "the operation under this key sent this message, "+
-		"so its work may not have been done; keep the message and follow "+dlqmeta.SharedNameDocLink)
+	return deadLetterSettlement(deadletter.OperationNameShared, "the operation under this key sent this message; "+
+		dlqmeta.RedriveAdvice(deadletter.OperationNameShared))
 }
 
 // wasSentBy reports whether the message is one of rec's own outbox messages, as when an API calls dedupe.Do with the
-// worker's operation name. In that case rec shows only that the work was requested, so it must not be skipped.
+// worker's operation name. In that case rec may show only that the work was requested, so it must not be skipped.
 func (t *deliveryTask) wasSentBy(rec *store.Record) bool {
 	m := t.Message
 	attribute := func(name string) string {
@@ -40,6 +40,18 @@ func (t *deliveryTask) wasSentBy(rec *store.Record) bool {
 		return path.Base(sent.To) == cmp.Or(m.Topic, queueName) &&
 			sent.Key == attribute(queue.DefaultKeyAttribute) &&
 			sent.Operation == attribute(queue.DefaultOperationAttribute) &&
-			(bodyUnreadable || bytes.Equal(sent.Body, m.Body))
+			(bodyUnreadable || bytes.Equal(sent.Body, m.Body)) &&
+			hasAttributes(m, sent.Attributes)
 	})
+}
+
+// hasAttributes tells a message that a handler forwarded to its own queue from a duplicate of that handler's input,
+// which may differ only in a routing attribute. It ignores additional attributes, because senders add their own.
+func hasAttributes(m *queue.Message, attributes map[string]string) bool {
+	for name, want := range attributes {
+		if got, _, err := m.Attribute(name); err == nil && got != want {
+			return false
+		}
+	}
+	return true
 }
