@@ -55,10 +55,13 @@ func hasMissedDeadLetters(filter triage.DeadLetterFilter, batch *triage.DeadLett
 func (a *app) reportUnread(filter triage.DeadLetterFilter, batch *triage.DeadLetterBatch, consoleCommand string) error {
 	if batch.CountErr != nil {
 		err := fmt.Errorf("the dead letters could not be counted, so some may have been missed: %w", batch.CountErr)
-		if batch.Received() == 0 {
+		switch {
+		case batch.Received() == 0:
 			return err
+		case len(filter.Keys)+len(filter.MessageIDs) == 0 || len(filter.MissingKeysAndIDs(batch)) > 0:
+			return exitError{exitRejected, err}
 		}
-		a.warn(err)
+		a.warn(err) // Everything that the operator named was found.
 	}
 	summary := fmt.Sprintf("read %d of about %d", batch.Received(), batch.Received()+batch.Unread)
 	if hasMissedDeadLetters(filter, batch) {

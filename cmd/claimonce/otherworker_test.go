@@ -5,7 +5,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -97,17 +96,6 @@ func TestDeadLetterThatAnotherWorkerMovedIsReturnedToItsQueue(t *testing.T) {
 			"--only dead_letter_of_other_queue --invalid --yes order-1", 0)
 		b.drain()
 		b.wantPaid(1200)
-	})
-}
-
-func TestDoctorReportsANewGroupWhoseTopicAnotherGroupHasRead(t *testing.T) {
-	withCLI(t, func(t *testing.T, h *harness) {
-		client, brokers := openTopics(h, "refunds", "refunds.dead")
-		record := &kgo.Record{Topic: "refunds", Value: []byte("1"), Timestamp: time.Now().Add(-time.Hour)}
-		basetest.Must(t, client.ProduceSync(t.Context(), record).FirstErr())
-		commitFirstRefund(t, client, "legacy")
-		wantTexts(t, h.exec("doctor --group shop "+onKafka+brokers, exitFailed),
-			"the group legacy has already read", "--to-earliest")
 	})
 }
 

@@ -23,7 +23,7 @@ type sharedTopic struct {
 }
 
 func openSharedTopic(h *harness) sharedTopic {
-	client, brokers := openTopics(h, "refunds", "private", "refunds.dead")
+	client, brokers := openTopics(h, "refunds", "private", "unread", "refunds.dead")
 	s := sharedTopic{h, client, " -o refund --dead-letters refunds.dead --brokers " + brokers}
 	s.commit("billing", "refunds")
 	s.commit("workers", "refunds")
@@ -48,6 +48,15 @@ func (s sharedTopic) wantRecords(want int64) {
 	ends, err := kadm.NewClient(s.client).ListEndOffsets(s.t.Context(), "refunds")
 	basetest.Must(s.t, err)
 	basetest.WantEqual(s.t, "records in the shared topic", ends["refunds"][0].Offset, want)
+}
+
+func (s sharedTopic) failListGroups(failure *kerr.Error) {
+	s.cluster.ControlKey(kmsg.ListGroups.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
+		s.cluster.KeepControl()
+		response := r.ResponseKind().(*kmsg.ListGroupsResponse)
+		response.ErrorCode = failure.Code
+		return response, nil, true
+	})
 }
 
 func TestRedriveToASharedTopicNeedsEveryGroupConfirmed(t *testing.T) {
@@ -77,16 +86,32 @@ func TestRedriveToAPrivateTopicNeedsNoConfirmation(t *testing.T) {
 	})
 }
 
-func TestRedriveOnlyWarnsIfTheGroupsCannotBeListed(t *testing.T) {
+func TestRedriveOnlyWarnsIfTheUserMayNotListGroups(t *testing.T) {
 	withCLI(t, func(_ *testing.T, h *harness) {
 		s := openSharedTopic(h)
-		h.cluster.ControlKey(kmsg.ListGroups.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
-			h.cluster.KeepControl()
-			response := r.ResponseKind().(*kmsg.ListGroupsResponse)
-			response.ErrorCode = kerr.ClusterAuthorizationFailed.Code
-			return response, nil, true
-		})
+		s.failListGroups(kerr.ClusterAuthorizationFailed)
 		h.wantText("redrive --yes --topic refunds"+s.flags, "Every consumer group", "redriven to refunds: 1")
+	})
+}
+
+func TestRedriveIsRefusedIfTheBrokerFailsToListTheGroups(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		s := openSharedTopic(h)
+		s.failListGroups(kerr.CoordinatorLoadInProgress)
+		out := h.exec("redrive --yes --topic refunds --safe-group workers"+s.flags, exitRejected)
+		wantTexts(t, out, "failed to list the consumer groups")
+		s.wantRecords(0)
+		h.wantText(nextCommand(t, out)+" --yes", "redriven to refunds: 1")
+	})
+}
+
+func TestRedriveIsRefusedUntilAGroupReadsThePrivateTopic(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		s := openSharedTopic(h)
+		redrive := "redrive --yes --topic unread --renamed-topic refunds=unread --invalid --safe-group workers" + s.flags
+		wantTexts(t, h.exec(redrive, exitRejected), "no consumer group is known to read the topic unread")
+		s.commit("workers", "unread")
+		h.wantText(redrive, "redriven to unread: 1")
 	})
 }
 

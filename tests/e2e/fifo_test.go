@@ -50,6 +50,10 @@ func (c *fakeAWS) useFIFO(visibility string, maxReceives int) {
 	c.queue = c.makeQueue("work.fifo", map[string]string{
 		"FifoQueue": "true", "VisibilityTimeout": visibility, "RedrivePolicy": string(policy),
 	})
+	// The tests time their faults by this timeout, which the source would otherwise raise to a minute.
+	if c.access.VisibilityTimeout, err = time.ParseDuration(visibility + "s"); err != nil {
+		c.t.Fatal(err)
+	}
 }
 
 // sendToGroup sends one message per key to a FIFO group, in order. Each message gets a unique deduplication id.

@@ -179,6 +179,12 @@ func TestLostOffsetsWithShortWindowDoNotRerunRecords(t *testing.T) {
 		if _, err := kadm.NewClient(k.client).DeleteGroup(t.Context(), "g"); err != nil {
 			t.Fatal(err)
 		}
+		var beginning kadm.Offsets // The worker refuses old records until claimonce start-group has committed these.
+		beginning.AddOffset("work", 0, 0, -1)
+		beginning.AddOffset("work", 1, 0, -1)
+		if err := kadm.NewClient(k.client).CommitAllOffsets(t.Context(), "g", beginning); err != nil {
+			t.Fatal(err)
+		}
 		w = k.start(h)
 		elapse(time.Minute)
 		k.wantCommitted(40)

@@ -43,7 +43,7 @@ func TestShortWindowIsRejected(t *testing.T) {
 				if !errors.Is(err, queue.ErrMisconfigured) {
 					t.Errorf("got %v, want a configuration error", err)
 				}
-				for _, want := range append(c.want, "raise Dedupe.Window; see docs/runbooks.md#window-is-too-short") {
+				for _, want := range append(c.want, "raise Dedupe.Window, and don't rewind", "#window-is-too-short") {
 					if err == nil || !strings.Contains(err.Error(), want) {
 						t.Errorf("got %v, want it to contain %q", err, want)
 					}
