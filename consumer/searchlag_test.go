@@ -89,7 +89,7 @@ func (s withCapabilities) Describe() queue.Capabilities {
 
 func TestWaitForTheSearchSurvivesRestartsOnFewReceives(t *testing.T) {
 	t.Parallel()
-	for limit, wantReceives := range map[int]int{2: 2, 3: 3, 5: 3, 10: 3, 100: 10} {
+	for limit, wantReceives := range map[int]int{2: 2, 3: 2, 5: 3, 10: 3, 100: 10} {
 		withSearchLag(t, limit, func(e *searchLagEnv) {
 			id := e.send(1, "")
 			for range 12 {
@@ -119,7 +119,7 @@ func TestMessageFinishesSoonAfterItsPaymentShowsUp(t *testing.T) {
 
 func TestBatchSleepsThroughTheWaitUnlessItHasReceivesToSpare(t *testing.T) {
 	t.Parallel()
-	for limit, wantReceives := range map[int]int{5: 3, 100: 10} {
+	for limit, wantReceives := range map[int]int{3: 3, 5: 3, 100: 10} {
 		withSearchLag(t, limit, func(e *searchLagEnv) {
 			e.cfg.Operation, e.cfg.Store = refundKey.Operation, e.records
 			c, err := consumer.New(e.cfg)
@@ -218,5 +218,35 @@ func TestPaymentThatAlwaysFailsCountsTowardTheAlertAtItsFirstRetry(t *testing.T)
 		e.send(3, "")
 		e.runFor(90 * time.Minute)
 		wantLines(t, &e.log, "several operations keep failing", 1)
+	})
+}
+
+func TestLostResponseOfAResendIsSettledAtOnceOnFewReceives(t *testing.T) {
+	t.Parallel()
+	for _, limit := range []int{3, 4, 5} {
+		withSearchLag(t, limit, func(e *searchLagEnv) {
+			e.cfg.Handler = consumer.Call(func(context.Context, string, payment) (string, error) {
+				e.shows.Store(e.calls.Add(1) == 2) // The first request is lost, and then the second one's response.
+				return "", errPlain
+			})
+			e.send(1, "")
+			e.runFor(72 * time.Minute)
+			e.want(2, 0, 0)
+		})
+	}
+}
+
+func TestFailedLookupDoesNotPutAMessageToSleep(t *testing.T) {
+	t.Parallel()
+	withSearchLag(t, 4, func(e *searchLagEnv) {
+		e.cfg.Recovery = reconcile.Lookup(2*time.Minute, func(context.Context, reconcile.Query) (string, bool, error) {
+			if !e.shows.Swap(true) {
+				return "", false, errPlain
+			}
+			return "id", true, nil
+		})
+		e.send(1, "")
+		e.runFor(6 * time.Minute)
+		e.want(1, 0, 0)
 	})
 }

@@ -147,6 +147,21 @@ func TestPaymentThatShowsUpIsSettledSoonAndItsMessageIsNotOverdue(t *testing.T) 
 	})
 }
 
+func TestMessageOfAResendThatIsFoundMayStillBeAsleep(t *testing.T) {
+	t.Parallel()
+	withLaggingService(t, func(s *laggingService) {
+		r := s.startReconciler()
+		s.down.Store(true)
+		s.do(0)
+		time.Sleep(firstLookupAfter + time.Hour + time.Second)
+		s.do(0)
+		s.shows.Store(true)
+		time.Sleep(time.Hour)
+		basetest.WantEqual(t, "the step's id", s.record(0).Steps[0].ProviderID, "found")
+		basetest.WantEqual(t, "stuck operations", r.Backlog().NeedsOperator, 0)
+	})
+}
+
 func TestCallerIsToldTheDeadlineButMayAskEarlier(t *testing.T) {
 	t.Parallel()
 	withLaggingService(t, func(s *laggingService) {
