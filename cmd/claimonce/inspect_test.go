@@ -16,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
@@ -171,6 +172,10 @@ func recordInState(name string, key dedupe.Key) store.Record {
 		rec.Reconcile = store.ReconcileLease{Owner: "hold", Until: now.Add(time.Minute)}
 	case "not found yet":
 		rec.Reconcile = store.ReconcileLease{Owner: "hold", Until: now.Add(time.Minute), SearchedAt: now}
+	case "confirming a decline":
+		rec.Reconcile = store.ReconcileLease{Owner: "hold", Until: now.Add(time.Minute)}
+		rec.ReasonCode = rules.ReasonDeclineUnconfirmed
+		rec.Steps = []store.Step{{Name: "pay", State: store.StepUnknown, StartedAt: now, DeclineReason: "closed"}}
 	case "messages not sent":
 		rec.Outbox.Count = 1
 	case "last step declined":

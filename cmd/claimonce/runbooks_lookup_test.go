@@ -76,9 +76,9 @@ func (d *drill) workThroughLookups() {
 	}
 }
 
-// stopDuringLaggingSearch runs a worker during an outage, stops it, and lets the bank recover. The lookups have missed
-// one payment of the order "missed" and two of "repeated". They were right about "unpaid", and have not yet searched
-// for "recent".
+// stopDuringLaggingSearch runs a worker while the search lags by more than MaxSearchLag, stops it, and lets the bank
+// recover. The lookups have missed one payment of the order "missed" and two of "repeated". They were right about
+// "unpaid", and have not yet searched for "recent".
 func (d *drill) stopDuringLaggingSearch() *laggingBank {
 	b := &laggingBank{down: true, failures: map[string][]error{
 		"missed": {errResponseLost}, "repeated": {errResponseLost, errResponseLost},
@@ -86,7 +86,7 @@ func (d *drill) stopDuringLaggingSearch() *laggingBank {
 	}}
 	d.deploy(func(c *consumer.Config) {
 		c.UnknownTimeout = time.Hour
-		c.Recovery = reconcile.Lookup(time.Minute, reconcile.Step("pay", b.find))
+		c.Recovery = reconcile.Lookup(time.Minute, reconcile.Step("pay", b.find)).WithMaxSearchLag(time.Minute)
 		c.Handler = b.handler("pay")
 	})
 	for _, order := range []string{"missed", "repeated", "unpaid"} {
@@ -166,7 +166,7 @@ func theFullStepNameShowsWhatVoidMissed(d *drill) {
 	b := &laggingBank{down: true, failures: map[string][]error{"missed": {errResponseLost}}}
 	d.deploy(func(c *consumer.Config) {
 		c.UnknownTimeout = time.Hour
-		c.Recovery = reconcile.Void(time.Minute, reconcile.Step("pay", b.find))
+		c.Recovery = reconcile.Void(time.Minute, reconcile.Step("pay", b.find)).WithMaxSearchLag(time.Minute)
 		c.Handler = b.handler(step)
 	})
 	d.send("missed")

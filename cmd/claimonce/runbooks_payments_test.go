@@ -16,6 +16,14 @@ func anAttemptedPaymentIsCanceled(d *drill) {
 	d.wantResolved(store.StateTerminated, 0)
 }
 
+func aCanceledPaymentIsDiscarded(d *drill) {
+	d.process(errRequestLost)
+	d.previewAndApply("--verified")
+	wantTexts(d.t, d.runMatching("discard", exitOK), "1 to discard", "Nothing was changed")
+	wantTexts(d.t, d.runMatching("discard", exitOK, "--apply"), "discarded: 1")
+	d.wantResolved(store.StateTerminated, 0)
+}
+
 func aQueuedPaymentIsCanceled(d *drill) {
 	d.send(drillKey)
 	d.previewAndApply("--queued")
