@@ -250,3 +250,13 @@ func TestFailedLookupDoesNotPutAMessageToSleep(t *testing.T) {
 		e.want(1, 0, 0)
 	})
 }
+
+func TestLastReceiveWaitsForItsFirstLookup(t *testing.T) {
+	t.Parallel()
+	withSearchLag(t, 1, func(e *searchLagEnv) {
+		e.shows.Store(true)
+		e.send(1, "")
+		e.runFor(6 * time.Minute)
+		e.want(1, 0, 0)
+	})
+}

@@ -86,30 +86,35 @@ func layouts() []layout {
 			"--reference Référence --id N°~opération --final État=Exécuté --paid État=En~cours " +
 				"--final Débit=positive --paid Crédit= --returned Crédit=positive " +
 				"--amount Débit=cents/100 --ignore Libellé=PRLV~*",
-			"Exécuté;12,50;", []string{"En cours;12,50;", "Rejeté;12,50;", "Exécuté;;12,50", "Exécuté;0,35;"},
+			"Exécuté;12,50;",
+			[]string{"En cours;12,50;", "Rejeté;12,50;", "Exécuté;;12,50", "Exécuté;0,35;"},
 		},
 		{
 			"testdata/statements/spanish-gateway.csv",
 			"--reference Referencia~externa --id Número~de~operación --final Resultado=Autorizada " +
 				"--paid Resultado=En~trámite --amount Importe=cents/100 --ignore Tipo~de~operación=Venta",
-			"Autorizada", []string{"En trámite", "Denegada", "No autorizada", ""},
+			"Autorizada",
+			[]string{"En trámite", "Denegada", "No autorizada", ""},
 		},
 		{
 			"testdata/statements/polish-signed.csv",
 			"--reference Tytuł --id Numer~transakcji --final Kwota=negative --returned Kwota=positive " +
 				"--amount Kwota=cents/100 --ignore Tytuł=Opłata~*",
-			"-12,50", []string{"12,50", "+12,50", "0,00", "-1 250,00"},
+			"-12,50",
+			[]string{"12,50", "+12,50", "0,00", "-1 250,00"},
 		},
 		{
 			"testdata/statements/portuguese-marks.tsv",
 			"--reference Descrição --id Identificador --final Situação=Concluído --paid Situação=Agendado " +
 				"--final D/C=D --returned D/C=C --amount Valor=cents/100 --ignore Descrição=Tarifa~*",
-			"Concluído\tD", []string{"Agendado\tD", "Estornado\tD", "Concluído\tC"},
+			"Concluído\tD",
+			[]string{"Agendado\tD", "Estornado\tD", "Concluído\tC"},
 		},
 		{
 			"testdata/statements/chinese-wallet.csv",
 			"--reference 商户退款单号 --id 退款单号 --final 退款状态=退款成功 --paid 退款状态=处理中 --amount 退款金额=cents/100",
-			"退款成功", []string{"处理中", "退款关闭", "退款异常"},
+			"退款成功",
+			[]string{"处理中", "退款关闭", "退款异常"},
 		},
 		{
 			"testdata/statements/two-statuses.csv", twoStatusesFlags,

@@ -108,7 +108,8 @@ func TestRedriveIsRefusedIfTheBrokerFailsToListTheGroups(t *testing.T) {
 func TestRedriveIsRefusedUntilAGroupReadsThePrivateTopic(t *testing.T) {
 	withCLI(t, func(t *testing.T, h *harness) {
 		s := openSharedTopic(h)
-		redrive := "redrive --yes --topic unread --renamed-topic refunds=unread --invalid --safe-group workers" + s.flags
+		redrive := "redrive --yes --topic unread --renamed-topic refunds=unread --invalid --safe-group workers" +
+			s.flags
 		wantTexts(t, h.exec(redrive, exitRejected), "no consumer group is known to read the topic unread")
 		s.commit("workers", "unread")
 		h.wantText(redrive, "redriven to unread: 1")

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -143,8 +144,8 @@ func (a *app) printGroupPlan(plan *groupstart.Plan) error {
 	printColumns(a.stdout, func(line func(...string)) {
 		line("TOPIC", "PARTITION", "OFFSET", "SKIPS", "READS")
 		for _, p := range plan.Partitions {
-			line(p.Commit.Topic, fmt.Sprint(p.Commit.Partition), fmt.Sprint(p.Commit.At),
-				fmt.Sprint(p.Skipped()), fmt.Sprint(p.Unread()))
+			line(p.Commit.Topic, strconv.Itoa(int(p.Commit.Partition)), strconv.FormatInt(p.Commit.At, 10),
+				strconv.FormatInt(p.Skipped(), 10), strconv.FormatInt(p.Unread(), 10))
 			skipped += p.Skipped()
 			unread += p.Unread()
 		}

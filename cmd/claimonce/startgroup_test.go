@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -171,7 +172,7 @@ func TestDoctorReportsRetriesThatAreLeftInARemovedTopic(t *testing.T) {
 		o.produce("refunds.retry", 0)
 		o.wantText(o.doctor, report)
 		o.commit("shop", "refunds.retry", 1)
-		basetest.WantEqual(t, "reported once drained", regexp.MustCompile("lag").MatchString(o.exec(o.doctor, 0)), false)
+		basetest.WantEqual(t, "reported once drained", strings.Contains(o.exec(o.doctor, 0), "lag"), false)
 	})
 }
 

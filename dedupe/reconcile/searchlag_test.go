@@ -99,7 +99,7 @@ func (s *laggingService) startReconciler() *reconcile.Reconciler {
 	basetest.Must(s.t, err)
 	done := make(chan error)
 	go func() { done <- r.Run(s.t.Context()) }()
-	s.t.Cleanup(func() { <-done })
+	s.t.Cleanup(func() { basetest.Must(s.t, <-done) })
 	return r
 }
 

@@ -72,7 +72,7 @@ func NextSearchAt(searchableAt, t time.Time, maxSearchLag time.Duration, p Pace)
 		offset *= 2
 	}
 	if offset <= elapsed {
-		offset += ((elapsed-offset)/longest + 1) * longest
+		offset = elapsed - (elapsed-offset)%longest + longest
 	}
 	return searchableAt.Add(offset)
 }

@@ -52,7 +52,7 @@ func (c *Client) DescribeHold(rec store.Record) string {
 	case at.IsZero():
 		return "needs nobody; the provider's search may be lagging"
 	case rules.IsDeclineUnconfirmed(&rec):
-		return "needs nobody; decline stands at " + formatTime(at)
+		return "needs nobody; decline at " + formatTime(at)
 	default:
 		return "needs nobody; resend at " + formatTime(at)
 	}

@@ -28,7 +28,9 @@ func TestNewGroupIsRefusedUntilTheOldOffsetsAreCopied(t *testing.T) {
 	s.produceOld(0, "paid", "owed")
 	var offsets kadm.Offsets
 	offsets.AddOffset(s.topic, 0, 1, -1)
-	s.await("the offset is committed", func() bool { return s.admin.CommitAllOffsets(t.Context(), old, offsets) == nil })
+	s.await("the offset is committed", func() bool {
+		return s.admin.CommitAllOffsets(t.Context(), old, offsets) == nil
+	})
 	if err := s.newPayer(s.workerConfig()).Run(t.Context()); !errors.Is(err, queue.ErrMisconfigured) {
 		t.Fatalf("got %v, want ErrMisconfigured", err)
 	}

@@ -108,7 +108,8 @@ func (p *playback) find(_ context.Context, q reconcile.Query) (id string, found 
 }
 
 func (p *playback) client(records store.Store) *dedupe.Client {
-	client, err := dedupe.NewClient(records, dedupe.Config{ReconcileGroup: "api", Logger: slog.New(slog.DiscardHandler)})
+	client, err := dedupe.NewClient(records,
+		dedupe.Config{ReconcileGroup: "api", Logger: slog.New(slog.DiscardHandler)})
 	basetest.Must(p.t, err)
 	return client
 }
@@ -118,7 +119,9 @@ func (p *playback) do(
 ) dedupe.Reply[string] {
 	reply, _ := dedupe.Do(ctx, client, dedupe.Key{Operation: "pay", ID: id}, []byte("null"), p.recovery,
 		func(ctx context.Context, op *dedupe.Operation) (string, error) {
-			return dedupe.Step(ctx, op, "pay", func(_ context.Context, key string) (string, error) { return "id", call(key) })
+			return dedupe.Step(ctx, op, "pay", func(_ context.Context, key string) (string, error) {
+				return "id", call(key)
+			})
 		})
 	return reply
 }
@@ -192,11 +195,12 @@ func play(t *testing.T, in incident, maxSearchLag time.Duration) (end ending) {
 			p.recovery = reconcile.Void(time.Second, p.find).WithMaxSearchLag(maxSearchLag)
 		}
 		if !in.impatient {
-			r, err := reconcile.New(p.client(p.records), "pay", p.recovery, reconcile.Config{ScanInterval: reconcile.NeverScan})
+			r, err := reconcile.New(p.client(p.records), "pay", p.recovery,
+				reconcile.Config{ScanInterval: reconcile.NeverScan})
 			basetest.Must(t, err)
 			done := make(chan error)
 			go func() { done <- r.Run(t.Context()) }()
-			t.Cleanup(func() { <-done })
+			t.Cleanup(func() { basetest.Must(t, <-done) })
 		}
 		for deadline := time.Now().Add(6 * time.Hour); time.Now().Before(deadline); {
 			reply := p.deliver()
@@ -247,7 +251,8 @@ func TestPaidOperationNeverFailsWhenItsRepeatIsDeclined(t *testing.T) {
 			case got == ending{store.StateUnknown, 1} && stated < searchLag:
 				leftToOperator++
 			case got != ending{store.StateCompleted, 1}:
-				t.Fatalf("got %+v with a MaxSearchLag of %v, want one payment that has not failed: %+v", got, stated, in)
+				t.Fatalf("got %+v with a MaxSearchLag of %v, want one payment that has not failed: %+v",
+					got, stated, in)
 			}
 		}
 	}
