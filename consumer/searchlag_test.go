@@ -260,3 +260,16 @@ func TestLastReceiveWaitsForItsFirstLookup(t *testing.T) {
 		e.want(1, 0, 0)
 	})
 }
+
+func TestOrderedMessageWaitsAgainAfterItsResend(t *testing.T) {
+	t.Parallel()
+	withSearchLag(t, 100, func(e *searchLagEnv) {
+		e.cfg.Handler = consumer.Call(func(context.Context, string, payment) (string, error) {
+			e.calls.Add(1)
+			return "", errPlain
+		})
+		e.send(1, "seller")
+		e.runFor(2 * time.Hour)
+		e.want(2, 1, 0)
+	})
+}

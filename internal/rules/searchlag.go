@@ -1,6 +1,7 @@
 package rules
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/claimonce/claimonce/store"
@@ -9,8 +10,8 @@ import (
 // This file decides how long a payment that the provider's search does not find must wait before it is resent.
 //
 // The promise: if the search shows every payment within MaxSearchLag of its call, nothing is paid twice. The one
-// exception is an ordered message, which counts the time that it has already spent in its queue. The hold after a
-// burst, in hold.go, can only add to this wait. A decline that a lookup may confirm waits in the same way, but is not
+// exception is an ordered message, which counts the time that it spent in its queue before it first ran. The hold after
+// a burst, in hold.go, can only add to this wait. A decline that a lookup may confirm waits in the same way, but is not
 // resent afterward: see decline.go.
 
 // DefaultSearchLag returns the default MaxSearchLag: an hour, except at the pace of a test or a demo.
@@ -47,12 +48,14 @@ func (b Burst) ResendAfterOutage(rec *store.Record, maxSearchLag time.Duration) 
 // IsOrdered reports whether rec's last claim came from a message that blocks its group while it waits.
 func IsOrdered(rec *store.Record) bool { return rec.Recovery.QueuedFor > 0 }
 
-// queuedFor returns the [store.Recovery].QueuedFor of a claim.
-func (m *stateMachine) queuedFor(e Claim) time.Duration {
+// queuedFor returns the [store.Recovery].QueuedFor of a claim, given that of the previous one. It never grows, or the
+// wait for one call would leave the operation's later calls unprotected.
+func (m *stateMachine) queuedFor(e Claim, previous time.Duration) time.Duration {
 	if e.OrderedSince.IsZero() {
 		return 0
 	}
-	return max(m.now.Sub(e.OrderedSince).Truncate(time.Millisecond), time.Millisecond)
+	queued := max(m.now.Sub(e.OrderedSince).Truncate(time.Millisecond), time.Millisecond)
+	return min(queued, cmp.Or(previous, queued))
 }
 
 // AwaitsSearchLag reports whether rec is held until its MaxSearchLag has passed, rather than by a burst. The hold's

@@ -138,7 +138,8 @@ func (p *Plan) checkGroupIsNew(ctx context.Context, client *kgo.Client) error {
 		commit, ok := commits[planned.Commit.Topic][planned.Commit.Partition]
 		if ok && commit.At != planned.Commit.At {
 			return refusef("the group %s has already started on the topic %s, "+
-				"and moving its offsets would repeat or skip work", p.Group, commit.Topic)
+				"and moving its offsets would repeat or skip work; give the worker a group name that is unused",
+				p.Group, commit.Topic)
 		}
 		p.IsApplied = p.IsApplied && ok
 	}
