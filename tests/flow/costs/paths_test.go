@@ -193,7 +193,12 @@ func recovery() []path {
 			cost{requests: 36, write: 4, read: 18, index: 2},
 		},
 		{
-			"the same, not found", lostLongAgo, looksUp(notFound),
+			"the same, not found, for each search within `MaxSearchLag`", lostLongAgo, looksUp(notFound),
+			cost{requests: 36, write: 2, read: 18},
+		},
+		{
+			"the same, not found after that", func(h *harness) { lostLongAgo(h); time.Sleep(time.Hour) },
+			looksUp(notFound),
 			cost{requests: 36, write: 4, read: 18, index: 2},
 		},
 	}
