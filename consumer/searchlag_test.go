@@ -261,7 +261,7 @@ func TestLastReceiveWaitsForItsFirstLookup(t *testing.T) {
 	})
 }
 
-func TestOrderedMessageWaitsAgainAfterItsResend(t *testing.T) {
+func TestOrderedMessageWaitsAfterItsFirstResendButNotAfterLaterOnes(t *testing.T) {
 	t.Parallel()
 	withSearchLag(t, 100, func(e *searchLagEnv) {
 		e.cfg.Handler = consumer.Call(func(context.Context, string, payment) (string, error) {
@@ -271,5 +271,9 @@ func TestOrderedMessageWaitsAgainAfterItsResend(t *testing.T) {
 		e.send(1, "seller")
 		e.runFor(2 * time.Hour)
 		e.want(2, 1, 0)
+		e.runFor(30 * time.Minute)
+		if got := e.calls.Load(); got < 4 {
+			t.Errorf("got %d calls, want at least 4", got)
+		}
 	})
 }

@@ -1,7 +1,6 @@
 package rules
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/claimonce/claimonce/store"
@@ -10,8 +9,8 @@ import (
 // This file decides how long a payment that the provider's search does not find must wait before it is resent.
 //
 // The promise: if the search shows every payment within MaxSearchLag of its call, nothing is paid twice. The one
-// exception is an ordered message, which counts the time that it spent in its queue before it first ran. The hold after
-// a burst, in hold.go, can only add to this wait. A decline that a lookup may confirm waits in the same way, but is not
+// exception is an ordered message, which counts the time that it has already spent in its queue. The hold after a
+// burst, in hold.go, can only add to this wait. A decline that a lookup may confirm waits in the same way, but is not
 // resent afterward: see decline.go.
 
 // DefaultSearchLag returns the default MaxSearchLag: an hour, except at the pace of a test or a demo.
@@ -48,14 +47,18 @@ func (b Burst) ResendAfterOutage(rec *store.Record, maxSearchLag time.Duration) 
 // IsOrdered reports whether rec's last claim came from a message that blocks its group while it waits.
 func IsOrdered(rec *store.Record) bool { return rec.Recovery.QueuedFor > 0 }
 
-// queuedFor returns the [store.Recovery].QueuedFor of a claim, given that of the previous one. It never grows, or the
-// wait for one call would leave the operation's later calls unprotected.
-func (m *stateMachine) queuedFor(e Claim, previous time.Duration) time.Duration {
+// queuedFor returns the [store.Recovery].QueuedFor of a claim that follows rec's last attempt.
+func (m *stateMachine) queuedFor(e Claim, rec *store.Record) time.Duration {
 	if e.OrderedSince.IsZero() {
 		return 0
 	}
 	queued := max(m.now.Sub(e.OrderedSince).Truncate(time.Millisecond), time.Millisecond)
-	return min(queued, cmp.Or(previous, queued))
+	// The first attempt's wait must not leave the resend, or the next step, unprotected. If later attempts waited too,
+	// a payment that always fails would block its group for days.
+	if IsOrdered(rec) && rec.Retry.Attempt <= 1 {
+		return min(queued, rec.Recovery.QueuedFor)
+	}
+	return queued
 }
 
 // AwaitsSearchLag reports whether rec is held until its MaxSearchLag has passed, rather than by a burst. The hold's
