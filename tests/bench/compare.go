@@ -27,7 +27,7 @@ type compareCommand struct {
 // runCompareCommand benchmarks the contenders, which are consumers written with claimonce, by hand, or with other
 // libraries. It measures five things in sequence: payments duplicated or lost in crashes, the same with a slow
 // provider and in an outage, CPU and calls per message, and load on PostgreSQL. Each part updates only its own section
-// of benchmarks.md.
+// of the published results.
 func runCompareCommand(ctx context.Context, args []string) error {
 	var c compareCommand
 	if err := c.parseFlags(args); err != nil {
@@ -71,7 +71,7 @@ func (c *compareCommand) parseFlags(args []string) error {
 		`postgres) or contenders ("sqs claimonce") to run`)
 	flags.StringVar(&c.brokers, "brokers", os.Getenv("CLAIMONCE_KAFKA_BROKERS"),
 		"comma-separated Apache Kafka brokers (host:port); default: a fake broker in the server process")
-	flags.StringVar(&c.out, "out", "", "update benchmarks.md in this directory; default: only print the tables")
+	flags.StringVar(&c.out, "out", "", "publish the results in this repository; default: only print the tables")
 	flags.StringVar(&c.profiles, "profiles", "",
 		"directory in which to write each contender's CPU profile; profiling adds a small overhead")
 	return flags.Parse(args)
@@ -114,7 +114,7 @@ func (c *compareCommand) measureCosts(ctx context.Context, contenders []contest.
 		return errors.Join(errs...)
 	}
 	// Publish only complete runs without added latency or profiling, so that an experiment or an interrupted run cannot
-	// overwrite the results in benchmarks.md.
+	// overwrite the published results.
 	usual := c.latency == 0 && c.receives == 0 && c.profiles == "" && ctx.Err() == nil
 	for _, transport := range contest.Transports() {
 		if usual && contest.HasAllContenders(figures, transport) {

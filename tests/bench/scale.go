@@ -27,7 +27,7 @@ func benchScaling(ctx context.Context, args []string) error {
 	records := flags.String("records", "10000,1000000",
 		"comma-separated numbers of records to prefill; a million take about 2 GB in the server process")
 	only := flags.String("only", "", "run only this part: sqs or tenants")
-	out := flags.String("out", "", "update benchmarks.md in this directory; default: only print the tables")
+	out := flags.String("out", "", "publish the results in this repository; default: only print the tables")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}

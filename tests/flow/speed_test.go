@@ -48,7 +48,7 @@ func TestBacklogKeepsHandlersBusy(t *testing.T) {
 }
 
 // On AWS, SQS is slower than DynamoDB, so the handlers stay busy only if each receive and ack overlaps with many fast
-// jobs. A worker prefetches little, so a slower queue leaves them idle. docs/benchmarks.md quotes these figures.
+// jobs. A worker prefetches little, so a slower queue leaves them idle. tests/bench/costs quotes these figures.
 func TestThroughputIsLimitedByStoreWritesUnlessTheQueueIsSlow(t *testing.T) {
 	t.Parallel()
 	const ms, write = time.Millisecond, 5 * time.Millisecond

@@ -43,7 +43,7 @@ func Main(ctx context.Context, args []string, peers ...Contender) error {
 	flags := flag.NewFlagSet("postgres", flag.ContinueOnError)
 	messages := flags.Int("messages", 10_000, "messages per run")
 	list := flags.String("fillfactors", "0", "comma-separated table fillfactors to try; 0 is claimonce's default")
-	out := flags.String("out", "", "update benchmarks.md in this directory; default: only print the tables")
+	out := flags.String("out", "", "publish the results in this repository; default: only print the tables")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}

@@ -7,18 +7,22 @@ import (
 	"strings"
 )
 
-// pageName is the Markdown file to which all benchmarks write their results.
-const pageName = "benchmarks.md"
+// The benchmarks write their results to these paths, which are relative to the repository's root.
+const (
+	outcomesPage = "docs/benchmarks.md"
+	costsFolder  = "tests/bench/costs"
+	costsPage    = costsFolder + "/README.md"
+)
 
-// UpdatePostgres replaces the PostgreSQL results in folder/benchmarks.md.
-func UpdatePostgres(folder, tables string) error {
-	return replaceMarkdownBlocks(folder, map[string]string{"postgres": tables})
+// UpdatePostgres replaces the PostgreSQL results in the repository at root.
+func UpdatePostgres(root, tables string) error {
+	return replaceMarkdownBlocks(root, costsPage, map[string]string{"postgres": tables})
 }
 
-// replaceMarkdownBlocks replaces the named blocks in benchmarks.md and preserves everything else, so that one benchmark
+// replaceMarkdownBlocks replaces the named blocks in a page and preserves everything else, so that one benchmark
 // cannot overwrite the results of another. A block is delimited by the lines <!-- begin NAME --> and <!-- end NAME -->.
-func replaceMarkdownBlocks(folder string, blocks map[string]string) error {
-	file := filepath.Join(folder, pageName)
+func replaceMarkdownBlocks(root, path string, blocks map[string]string) error {
+	file := filepath.Join(root, path)
 	old, err := os.ReadFile(file) //nolint:gosec // the path comes from a command-line flag
 	if err != nil {
 		return fmt.Errorf("reading the page: %w", err)

@@ -12,9 +12,9 @@ import (
 // for one consumer program (a contender) whose workers were killed.
 type CrashComparison []crash.TrialResult
 
-// UpdatePage updates the crash summary in folder/benchmarks.md.
-func (c CrashComparison) UpdatePage(folder string) error {
-	return replaceMarkdownBlocks(folder, map[string]string{"crashes": c.summaryTable()})
+// UpdatePage updates the crash summary in the repository at root.
+func (c CrashComparison) UpdatePage(root string) error {
+	return replaceMarkdownBlocks(root, outcomesPage, map[string]string{"crashes": c.summaryTable()})
 }
 
 // String renders the summary and the detailed tables as Markdown.

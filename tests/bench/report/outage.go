@@ -13,9 +13,9 @@ type OutageComparison struct {
 	Results     []crash.OutageTrialResult // in row order
 }
 
-// UpdatePage updates the outage results in folder/benchmarks.md.
-func (c OutageComparison) UpdatePage(folder string) error {
-	return replaceMarkdownBlocks(folder, map[string]string{"outage": c.String()})
+// UpdatePage updates the outage results in the repository at root.
+func (c OutageComparison) UpdatePage(root string) error {
+	return replaceMarkdownBlocks(root, outcomesPage, map[string]string{"outage": c.String()})
 }
 
 // String renders one Markdown table for each state of the search.

@@ -23,8 +23,8 @@ type CostComparison struct {
 	Figures                            []contest.ContenderStats
 }
 
-// UpdatePage updates the transport's plot and its block of benchmarks.md, both in folder.
-func (c CostComparison) UpdatePage(folder, transport string) error {
+// UpdatePage updates the transport's plot and its table in the repository at root.
+func (c CostComparison) UpdatePage(root, transport string) error {
 	figures := c.statsFor(transport)
 	name := strings.ReplaceAll(strings.ToLower(transport), " ", "-")
 	plot := "comparison-" + name + ".svg"
@@ -34,10 +34,10 @@ func (c CostComparison) UpdatePage(folder, transport string) error {
 	if err := costTable(&b, figures); err != nil {
 		return err
 	}
-	if err := replaceMarkdownBlocks(folder, map[string]string{name: b.String()}); err != nil {
+	if err := replaceMarkdownBlocks(root, costsPage, map[string]string{name: b.String()}); err != nil {
 		return err
 	}
-	return saveFile(filepath.Join(folder, plot), drawCPUBars(title, figures))
+	return saveFile(filepath.Join(root, costsFolder, plot), drawCPUBars(title, figures))
 }
 
 // caption describes how the results for transport were measured. Each transport has its own caption because it can be

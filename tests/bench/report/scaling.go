@@ -37,8 +37,8 @@ Medians of %d rounds of up to %d messages over SQS.
 ![Messages per second](scaling.svg)
 `
 
-// UpdatePage regenerates scaling.svg and the scaling section of benchmarks.md in the given folder.
-func (s Scaling) UpdatePage(folder string) error {
+// UpdatePage regenerates scaling.svg and the scaling tables in the repository at root.
+func (s Scaling) UpdatePage(root string) error {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, scalingHeader, s.Machine, s.Rounds, s.Messages)
 	if err := s.Tables(&b); err != nil {
@@ -51,9 +51,9 @@ func (s Scaling) UpdatePage(folder string) error {
 		}
 	}
 	return errors.Join(
-		saveFile(filepath.Join(folder, "scaling.svg"),
+		saveFile(filepath.Join(root, costsFolder, "scaling.svg"),
 			drawThroughputPanels("Messages per second", drawn)),
-		replaceMarkdownBlocks(folder, map[string]string{"scaling": b.String()}),
+		replaceMarkdownBlocks(root, costsPage, map[string]string{"scaling": b.String()}),
 	)
 }
 
@@ -97,7 +97,7 @@ func (t TenantScaling) String() string {
 	return b.String()
 }
 
-// UpdatePage regenerates the tenants section of benchmarks.md in the given folder.
-func (t TenantScaling) UpdatePage(folder string) error {
-	return replaceMarkdownBlocks(folder, map[string]string{"tenants": t.String()})
+// UpdatePage regenerates the tenants tables in the repository at root.
+func (t TenantScaling) UpdatePage(root string) error {
+	return replaceMarkdownBlocks(root, costsPage, map[string]string{"tenants": t.String()})
 }

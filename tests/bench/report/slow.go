@@ -14,9 +14,10 @@ type SlowComparison struct {
 	Results     []crash.SlowTrialResult // in column order; each contender has a tuned result for every provider
 }
 
-// UpdatePage updates the outcomes and the recovery times in folder/benchmarks.md.
-func (c SlowComparison) UpdatePage(folder string) error {
-	return replaceMarkdownBlocks(folder, map[string]string{"slow": c.outcomeTables(), "recovery": c.timeTables()})
+// UpdatePage updates the outcomes and the recovery times in the repository at root.
+func (c SlowComparison) UpdatePage(root string) error {
+	blocks := map[string]string{"slow": c.outcomeTables(), "recovery": c.timeTables()}
+	return replaceMarkdownBlocks(root, outcomesPage, blocks)
 }
 
 // String renders the outcomes and the recovery times as Markdown.
