@@ -89,7 +89,7 @@ func (s withCapabilities) Describe() queue.Capabilities {
 
 func TestWaitForTheSearchSurvivesRestartsOnFewReceives(t *testing.T) {
 	t.Parallel()
-	for limit, wantReceives := range map[int]int{2: 2, 3: 2, 5: 3, 10: 3, 100: 10} {
+	for limit, wantReceives := range map[int]int{2: 2, 3: 2, 5: 2, 10: 3, 100: 9} {
 		withSearchLag(t, limit, func(e *searchLagEnv) {
 			id := e.send(1, "")
 			for range 12 {

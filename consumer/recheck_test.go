@@ -1,0 +1,52 @@
+package consumer_test
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/queue"
+)
+
+// The lease, the clock skew and the maxLatency of withSearchLag.
+const firstLookupDue = time.Minute + 5*time.Second + 2*time.Minute
+
+func TestLostResponseIsSettledWithOneReceiveOnceItsLookupIsDue(t *testing.T) {
+	t.Parallel()
+	for _, limit := range []int{0, 1, 2, 5, 100} {
+		withSearchLag(t, limit, func(e *searchLagEnv) {
+			e.shows.Store(true)
+			id := e.send(1, "")
+			e.runFor(firstLookupDue + 5*time.Second)
+			e.want(1, 0, 0)
+			basetest.WantEqual(t, "receives of "+strconv.Itoa(limit), len(e.source.EntryByID(id).ReceiveTimes), 1)
+		})
+	}
+}
+
+func TestAttemptThatStaysForItsLookupIsReportedAtOnce(t *testing.T) {
+	t.Parallel()
+	withSearchLag(t, 100, func(e *searchLagEnv) {
+		events := make(chan consumer.Event, 10)
+		e.cfg.Observe = func(_ context.Context, event consumer.Event) { events <- event }
+		e.shows.Store(true)
+		e.send(1, "")
+		_, stop := e.start(e.cfg)
+		defer stop()
+
+		elapse(time.Second)
+		basetest.WantEqual(t, "events before the lookup", len(events), 1)
+		if got := <-events; !got.Ran || got.Disposition != queue.Nacked || !errors.Is(got.Err, errPlain) {
+			t.Errorf("got %+v, want the failed attempt", got)
+		}
+		elapse(firstLookupDue + 5*time.Second)
+		basetest.WantEqual(t, "events after the lookup", len(events), 1)
+		if got := <-events; got.Ran || got.Disposition != queue.Acked || got.Err != nil || got.Duration > time.Second {
+			t.Errorf("got %+v, want a quick ack without a run", got)
+		}
+	})
+}
