@@ -251,15 +251,15 @@ func TestWorkerSettlesLostResponseSoonAfterItsLookup(t *testing.T) {
 		found             bool
 		seconds           float64
 	}{
-		{"SQS", harnessConfig{}, usual, quick, true, 10},
-		{"SQS, not found", harnessConfig{}, usual, quick, false, 10},
-		{"SQS, 8 receives", harnessConfig{maxReceives: 8}, usual, quick, true, 10},
-		{"SQS, 5 receives, none to spare", harnessConfig{maxReceives: 5}, usual, quick, true, 40},
-		{"SQS, maxLatency of an hour", harnessConfig{}, time.Hour, quick, true, 10},
+		{"SQS", harnessConfig{}, usual, quick, true, 5},
+		{"SQS, not found", harnessConfig{}, usual, quick, false, 5},
+		{"SQS, 8 receives", harnessConfig{maxReceives: 8}, usual, quick, true, 5},
+		{"SQS, 5 receives, none to spare", harnessConfig{maxReceives: 5}, usual, quick, true, 5},
+		{"SQS, maxLatency of an hour", harnessConfig{}, time.Hour, quick, true, 5},
 		{"SQS, a lookup of 6 s", harnessConfig{}, usual, 6 * time.Second, true, 10},
 		{"SQS, a lookup of 16 s", harnessConfig{}, usual, 16 * time.Second, true, 25},
-		{"FIFO", harnessConfig{fifo: true}, usual, quick, true, 10},
-		{"Kafka", harnessConfig{kafka: true}, usual, quick, true, 10},
+		{"FIFO", harnessConfig{fifo: true}, usual, quick, true, 5},
+		{"Kafka", harnessConfig{kafka: true}, usual, quick, true, 5},
 		{"Kafka with a retry topic", harnessConfig{kafka: true, retryTopic: true}, usual, quick, true, 10},
 		{
 			"Kafka with a retry topic, a lookup of 6 s",
@@ -276,7 +276,7 @@ func TestWorkerSettlesLostResponseSoonAfterItsLookup(t *testing.T) {
 			ackedAt, deliveries := log.awaitAcks(1)
 			w.atMost("seconds after the lookup is due", (ackedAt - dueAt).Seconds(), c.seconds)
 			w.atLeast("seconds left for the lookup", (ackedAt - dueAt).Seconds(), c.takes.Seconds())
-			w.atMost("receives", deliveries, 2)
+			w.atMost("events", deliveries, 2)
 		})
 	}
 }

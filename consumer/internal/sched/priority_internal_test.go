@@ -80,6 +80,24 @@ func TestEntryThatLeftLaneIsNotParkedAndDoesNotBlockEviction(t *testing.T) {
 	}
 }
 
+func TestEntryThatOnlyRechecksIsEvictedBeforeOneInAnOutage(t *testing.T) {
+	t.Parallel()
+	cfg := Config{Slots: 1, SharedQueue: true, MaxReceives: 100}
+	cfg.MaxParked.Messages, cfg.MaxParked.Bytes = 1, 1<<20
+	s, now := New(cfg), time.Unix(0, 0)
+	rechecking, unavailable := &Entry{ReceiveCount: 1}, &Entry{ReceiveCount: 2}
+	addReady(s, rechecking, now)
+	s.Finish(s.StartNext(now), RunResult{RetryLocally: true, Park: true, Delay: time.Minute}, now)
+	if got := s.compareEvictionOrder(rechecking, &Entry{scope: rechecking.scope, ReceiveCount: 2}); got <= 0 {
+		t.Errorf("got order %d, want the rechecking entry before one with more receives", got)
+	}
+	addReady(s, unavailable, now)
+	s.Finish(s.StartNext(now), RunResult{Outcome: Unavailable, RetryLocally: true, Delay: time.Second}, now)
+	if got := s.TakeEvictions(); len(got) != 1 || got[0].Entry != rechecking {
+		t.Errorf("got evictions %v, want only the rechecking entry", got)
+	}
+}
+
 func addReady(s *Scheduler, e *Entry, now time.Time) {
 	s.Add(e, &Lane{}, now)
 	s.MakeLaneHead(e, now)

@@ -63,9 +63,9 @@ type Placement struct {
 	RequeueDelay time.Duration
 }
 
-// maxRecheck is the longest time that a message stays for a recheck. The worker must keep extending its visibility,
-// which at some point costs more than the receive that it saves.
-const maxRecheck = time.Hour
+// maxRecheck is the longest time that a message stays for a recheck. It is well within [MaxDelay], after which SQS
+// redelivers even a message whose visibility is being extended.
+const maxRecheck = MaxDelay / 2
 
 // Place decides whether a message waits in the worker, returns to its queue, or becomes a dead letter.
 func Place(w Wait, s Situation, jitter Jitter) Placement {
