@@ -49,7 +49,21 @@ func TestOperatorResolvesOutcomeWhenLookupCannot(t *testing.T) {
 	t.Parallel()
 	wantPaidOnce(t, scenario{search: searchIsDown, fault: lostResponse}, "runs resolve")
 	wantPaidOnce(t, scenario{search: searchIsDown, fault: lostRequest}, "runs allow-retry")
-	wantPaidOnce(t, scenario{outcome: declines, fault: lostRequest}, "runs allow-retry")
+}
+
+func TestDeclineAfterLostRequestNeedsNoOperator(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	withHarness(t, scenario{outcome: declines, fault: lostRequest}, func(t *testing.T, h harness) {
+		must(t, h.run(t.Context()))
+		got, err := h.report(t.Context())
+		if want := (report{Payouts: 1, PaidAgain: 1}); got != want || err != nil {
+			t.Errorf("got %+v and %v, want %+v", got, err, want)
+		}
+		if events := h.events(); strings.Contains(events, "runs allow-retry") {
+			t.Errorf("got %s, want no operator", events)
+		}
+	})
 }
 
 func TestDoublePaymentCausedByFaultyLookupIsDetected(t *testing.T) {
