@@ -185,6 +185,7 @@ type Queue struct {
 }
 
 // DeadLetter is a message in the dead-letter queue, with the metadata that the source added, such as the reason.
+// Keep deadletter.AttributeSource among the message's attributes, so that the suite can copy it back to its queue.
 type DeadLetter struct {
 	Message    queue.Message
 	Settlement queue.Settlement

@@ -315,6 +315,16 @@ func deadLetterCases() []contractCase {
 			"if a message cannot be copied to the dead-letter queue, Settle returns an error and keeps the message",
 			testDeadLetterFails,
 		},
+		{
+			"other queue's dead letter",
+			"DeadLetterOf names the origin of another queue's dead letter, so that a worker does not run it",
+			testOtherQueuesDeadLetter,
+		},
+		{
+			"own dead letter",
+			"DeadLetterOf is empty for a new message, and for a dead letter that was copied back to its own queue",
+			testOwnDeadLetter,
+		},
 	}
 }
 
@@ -333,22 +343,30 @@ func testDeadLetter(t *caseRunner) {
 	settlement := queue.Settlement{
 		Reason: deadletter.MalformedBody, Detail: "why", Identity: `{"key":"鍵"}`, Attempts: 3,
 	}
-	err := w.callWithTimeout("dead letter", func(ctx context.Context) error { return w.DeadLetter(ctx, m, settlement) })
-	if err != nil {
-		t.Fatalf("dead letter: %v", err)
-	}
-	dead := t.listDeadLetters()
-	if len(dead) != 1 {
-		t.Fatalf("got %d dead letters, want 1", len(dead))
-	}
-	dead[0].Settlement.Disposition = 0 // A dead letter is not required to record its disposition.
-	if got := dead[0]; string(got.Message.Body) != "ключ 鍵" || !reflect.DeepEqual(got.Settlement, settlement) {
+	got := t.deadLetterOnlyMessage(w, m, settlement)
+	got.Settlement.Disposition = 0 // A dead letter is not required to record its disposition.
+	if string(got.Message.Body) != "ключ 鍵" || !reflect.DeepEqual(got.Settlement, settlement) {
 		t.Errorf("got dead letter %q, %+v, want what was sent with %+v", got.Message.Body, got.Settlement, settlement)
 	}
 	for _, a := range attrs {
-		t.wantAttribute(dead[0].Message.Attributes, a)
+		t.wantAttribute(got.Message.Attributes, a)
 	}
 	w.wantNoMessageFor(t.harness.VisibilityTimeout + t.harness.Resolution)
+}
+
+// deadLetterOnlyMessage dead-letters m and returns the copy, which must be alone in the dead-letter queue.
+func (r *caseRunner) deadLetterOnlyMessage(
+	w *sourceUnderTest, m *queue.Message, settlement queue.Settlement,
+) DeadLetter {
+	err := w.callWithTimeout("dead letter", func(ctx context.Context) error { return w.DeadLetter(ctx, m, settlement) })
+	if err != nil {
+		r.Fatalf("dead letter: %v", err)
+	}
+	dead := r.listDeadLetters()
+	if len(dead) != 1 {
+		r.Fatalf("got %d dead letters, want 1", len(dead))
+	}
+	return dead[0]
 }
 
 func (r *caseRunner) listDeadLetters() []DeadLetter {
@@ -379,4 +397,39 @@ func testDeadLetterFails(t *caseRunner) {
 	} else {
 		w.ack(again)
 	}
+}
+
+func testOtherQueuesDeadLetter(t *caseRunner) {
+	const origin = "another-queue"
+	w := t.newDeadLetterWorker()
+	t.sendMessage(queue.Message{Body: []byte("body"), Attributes: []queue.Attribute{
+		{Name: deadletter.AttributeReason, Value: []byte(deadletter.Exhausted)},
+		{Name: deadletter.AttributeSource, Value: []byte(origin)},
+	}})
+	m := w.receiveOne()
+	if m.DeadLetterOf != origin {
+		t.Errorf("got DeadLetterOf %q, want %q; if a message has %s, and its %s names another queue, "+
+			"set DeadLetterOf to that name", m.DeadLetterOf, origin, deadletter.AttributeReason,
+			deadletter.AttributeSource)
+	}
+	w.ack(m)
+}
+
+func testOwnDeadLetter(t *caseRunner) {
+	w := t.newDeadLetterWorker()
+	m := w.sendAndReceive(1)[0]
+	if m.DeadLetterOf != "" {
+		t.Errorf("got DeadLetterOf %q for a new message, want it empty", m.DeadLetterOf)
+	}
+	dead := t.deadLetterOnlyMessage(w, m, queue.Settlement{Reason: deadletter.Exhausted})
+	attrs := dead.Message.Attributes
+	if _, ok, _ := dead.Message.Attribute(deadletter.AttributeReason); !ok { // The harness moved it to Settlement.
+		attrs = append(attrs, queue.Attribute{Name: deadletter.AttributeReason, Value: []byte(deadletter.Exhausted)})
+	}
+	t.sendMessage(queue.Message{Body: dead.Message.Body, Attributes: attrs})
+	m = w.receiveOne()
+	if m.DeadLetterOf != "" {
+		t.Errorf("got DeadLetterOf %q for the queue's own dead letter, want it empty", m.DeadLetterOf)
+	}
+	w.ack(m)
 }

@@ -209,7 +209,7 @@ func (b *clusterConn) deadLetters(ctx context.Context, topic string) (all []adap
 			case deadletter.AttributeAttempts:
 				d.Settlement.Attempts, _ = strconv.Atoi(v)
 			default:
-				if !strings.HasPrefix(h.Key, "Claimonce-") {
+				if !strings.HasPrefix(h.Key, "Claimonce-") || h.Key == deadletter.AttributeSource {
 					d.Message.Attributes = append(d.Message.Attributes, queue.Attribute{Name: h.Key, Value: h.Value})
 				}
 			}

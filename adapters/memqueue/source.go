@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/internal/broker/reconcilegroup"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
 // A source is one worker's connection to a [Queue]. It implements [queue.Source].
@@ -102,6 +103,9 @@ func (q *Queue) toQueueMessages(messages []*storedMessage) []*queue.Message {
 			ID: m.id, Group: m.Group, Body: slices.Clone(m.Body), SentAt: m.sentAt,
 			ReceiveCount: m.receiveCount, Identity: m.Identity, Revoked: m.revoked,
 			Receipt: receipt{q, m.id, m.deliveryID},
+		}
+		if m.Attributes[deadletter.AttributeReason] != "" { // This queue's own dead letters have neither attribute.
+			qm.DeadLetterOf = m.Attributes[deadletter.AttributeSource]
 		}
 		for name, value := range m.Attributes {
 			qm.Attributes = append(qm.Attributes, queue.Attribute{Name: name, Value: []byte(value)})

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	adapter "github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/consumer"
@@ -18,6 +19,7 @@ import (
 	"github.com/claimonce/claimonce/internal/broker/strictcheck"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
+	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
@@ -139,5 +141,25 @@ func TestDeadLetterThatIsCopiedBackToItsOwnQueueRuns(t *testing.T) {
 		h.runJobs(h.queue, adapter.Config{}, dedupe.Permanent(errors.New("no")))
 		h.put(h.queue, "{}", h.fetch(h.dead).MessageAttributes)
 		basetest.WantEqual(t, "runs", h.runJobs(h.queue, adapter.Config{}, nil), 1)
+	})
+}
+
+func TestAdoptDoesNotTakeItsOwnDeadLetterQueueForAnotherQueue(t *testing.T) {
+	inBubble(t, func(t *testing.T, h *harness) {
+		s, arn := h.open(adapter.Config{}), h.arnOf(h.queue)
+		ordinary := []types.Message{{}}
+		movedBack := []types.Message{{Attributes: map[string]string{"DeadLetterQueueSourceArn": h.arnOf(h.dead)}}}
+
+		restore := h.server.Inject(awstest.Throttle("GetQueueAttributes"))
+		_, err := s.Adopt(t.Context(), arn, ordinary)
+		basetest.Must(t, err)
+		if msgs, err := s.Adopt(t.Context(), arn, movedBack); err == nil {
+			t.Errorf("got the origin %q while the redrive policy is unknown, want an error", msgs[0].DeadLetterOf)
+		}
+
+		restore()
+		msgs, err := s.Adopt(t.Context(), arn, movedBack)
+		basetest.Must(t, err)
+		basetest.WantEqual(t, "the origin", msgs[0].DeadLetterOf, "")
 	})
 }

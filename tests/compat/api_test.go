@@ -55,7 +55,7 @@ var exceptedName = regexp.MustCompile(`^(dedupe/outbox: func Stage|store/memstor
 var driverField = regexp.MustCompile(`^type (Result struct, (Encoding|Size|Blob|BlobDigest)` +
 	`|OutboxMessage struct, (Encoding|Size|Accepted)` +
 	`|Message struct, (PolledAt|SentAtSource|FingerprintBody|EnvelopeField|Hint|FailingSince|Revoked|Reassigned` +
-	`|Receipt)) `)
+	`|DeadLetterOf|Receipt)) `)
 
 func isPromised(folder, comment, name string) bool {
 	if part := promisedParts[folder]; part != nil && strings.Contains(comment, partPromised) {

@@ -57,9 +57,14 @@ func (d *delivery) headersForCopy(identity string) map[string]string {
 	return headers
 }
 
-// readDeadLetter sets m's dead-letter reason, identity and original send time from its headers, if they are present.
-func readDeadLetter(m *queue.Message) {
+// readDeadLetter sets m's dead-letter reason, origin, identity and original send time from its headers, if they are
+// present.
+func (d *delivery) readDeadLetter(m *queue.Message) {
 	m.DeadLetterReason, _, _ = m.Attribute(deadletter.AttributeReason)
+	origin, _, _ := m.Attribute(deadletter.AttributeSource)
+	if m.DeadLetterReason != "" && origin != d.source.cfg.Queue {
+		m.DeadLetterOf = origin
+	}
 	m.Identity, _, _ = m.Attribute(deadletter.AttributeIdentity)
 	text, copied, _ := m.Attribute(deadletter.AttributeSentAt)
 	if !copied {

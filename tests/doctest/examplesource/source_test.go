@@ -171,6 +171,25 @@ func TestRedrivenRefundIsPaidAndSendsItsReceipt(t *testing.T) {
 	})
 }
 
+func TestWorkerOnTheDeadLetterQueueDoesNotRunItsMessages(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newRefundEnv(t)
+		s.down = true
+		s.runWorker()
+
+		s.down = false
+		s.records = memstore.New() // The other worker has records of its own.
+		s.cfg.Queue = "dead"
+		s.cfg.DeadLetters = "receipts"
+		s.runWorker()
+		if reason := s.pull("receipts").Headers[deadletter.AttributeReason]; s.paid != 0 ||
+			reason != deadletter.OtherQueue {
+			t.Errorf("got %d payments and the reason %q, want none and %q", s.paid, reason, deadletter.OtherQueue)
+		}
+	})
+}
+
 // The worker needs both fields to dead-letter a message before the broker deletes it.
 func TestMessagesReportWhenTheyExpire(t *testing.T) {
 	t.Parallel()
