@@ -1,8 +1,8 @@
 package kafka
 
-// DeadLetterOrigin returns the topic that the record came from if it is a dead letter of another topic, and "" if it is
-// not. The consumer calls it through the message's Receipt, and refuses to run such a record.
-func (r *recordDelivery) DeadLetterOrigin() string {
+// deadLetterOrigin returns the topic that the record came from if it is a dead letter of another topic, and "" if it is
+// not.
+func (r *recordDelivery) deadLetterOrigin() string {
 	// A redriven record has no reason. In the Retry topic, the reason only explains the delay.
 	if r.forwarded == nil || r.forwarded.Reason == "" || r.part.isRetryTopic {
 		return ""

@@ -37,9 +37,9 @@ func (s *Source) logShortDeadLetterRetention(ctx context.Context, settings queue
 		"source_retention", settings.retention.String())
 }
 
-// DeadLetterOrigin returns the name of the queue that the message came from if it is a dead letter of another queue,
-// and "" if it is not. The consumer calls it through the message's Receipt, and refuses to run such a message.
-func (d *delivery) DeadLetterOrigin() string {
+// deadLetterOrigin returns the name of the queue that the message came from if it is a dead letter of another queue,
+// and "" if it is not.
+func (d *delivery) deadLetterOrigin() string {
 	if d.movedFrom() == "" && d.original.Reason == "" {
 		return ""
 	}
