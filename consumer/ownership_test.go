@@ -9,9 +9,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/adapters/memqueue"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/dedupe/results"
+	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
@@ -155,4 +158,75 @@ func TestOnlyRepeatableJobsStartWithoutADeadLetterQueue(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestMessageThatWasRedrivenForAnotherTenantDoesNotRun(t *testing.T) {
+	t.Parallel()
+	for redrivenFor, wantReason := range map[string]string{"": "", "acme": "", "globex": deadletter.OtherTenant} {
+		withDeployEnv(t, func(t *testing.T, s *deployEnv) {
+			s.queue.Send(memqueue.Message{
+				Body: []byte(`{"shop":"acme"}`), Attributes: map[string]string{queue.DefaultKeyAttribute: "order-1"},
+				Identity: dlqmeta.RecordIdentity{RedrivenFor: redrivenFor}.String(),
+			})
+			var last consumer.Event
+			ran := false
+			s.runFor(time.Minute, consumer.Config{
+				Source: s.queue.Source(), Tenant: consumer.TenantField("/shop"), Recovery: dedupe.AtLeastOnce(),
+				Handler: consumer.Job(func(context.Context, any) error { ran = true; return nil }),
+				Observe: func(_ context.Context, e consumer.Event) { last = e },
+			})
+			basetest.WantEqual(t, "reason if redriven for "+redrivenFor, last.Reason, wantReason)
+			basetest.WantEqual(t, "ran if redriven for "+redrivenFor, ran, wantReason == "")
+		})
+	}
+}
+
+func TestMessageIsNotSkippedBecauseOfTheRecordThatSentIt(t *testing.T) {
+	t.Parallel()
+	const body = `{"amount":1}`
+	accept := func(context.Context, store.OutboxBatch) error { return nil }
+	for name, c := range map[string]struct {
+		sent      dedupe.OutboxMessage
+		replay    store.ReplayMode
+		senderKey string
+		isOwn     bool
+	}{
+		"its own message":        {dedupe.OutboxMessage{To: "payments"}, store.ReplayStored, "k", true},
+		"its erased message":     {dedupe.OutboxMessage{To: "payments"}, store.ReplayNever, "k", true},
+		"another sender":         {dedupe.OutboxMessage{To: "payments"}, store.ReplayStored, "other", false},
+		"a receipt":              {dedupe.OutboxMessage{To: "receipts"}, store.ReplayNever, "k", false},
+		"a next stage, same key": {dedupe.OutboxMessage{To: "payments", Operation: "book"}, "", "k", false},
+		"its own attributes": {
+			dedupe.OutboxMessage{To: "payments", Attributes: map[string]string{"stage": "pay"}}, "", "k", true,
+		},
+		"another routing attribute": {
+			dedupe.OutboxMessage{To: "payments", Attributes: map[string]string{"Stage": "book"}}, "", "k", false,
+		},
+		"an added routing attribute": {
+			dedupe.OutboxMessage{To: "payments", Attributes: map[string]string{"Next": "book"}}, "", "k", false,
+		},
+	} {
+		inBubble(t, func(t *testing.T, h *harness) {
+			api, err := dedupe.NewClient(h.Store, dedupe.Config{Sender: outbox.SendFunc(accept)})
+			basetest.Must(t, err)
+			c.sent.Key, c.sent.Body = "k", []byte(body)
+			_, err = dedupe.Do(t.Context(), api, keyOf("k"), []byte(body), dedupe.AtLeastOnce(),
+				func(ctx context.Context, op *dedupe.Operation) (string, error) {
+					results.Replay(op, c.replay)
+					return "", outbox.Send(ctx, op, c.sent)
+				})
+			basetest.Must(t, err)
+			m := message("k", body)
+			m.Topic = "payments"
+			m.Attributes = append(m.Attributes, attr("Operation-Key", c.senderKey), attr("Stage", "pay"))
+			h.Queue.Send(m)
+			h.RunWorkerFor(time.Minute)
+			h.WantNoHandlerRuns()
+			if c.isOwn {
+				h.WantDeadLetter(m.ID, deadletter.OperationNameShared)
+			} else if dead := h.Queue.DeadLetters(); len(dead) > 0 {
+				t.Errorf("%s: got the dead letter %q, want a skipped duplicate", name, dead[0].Reason)
+			}
+		})
+	}
 }
