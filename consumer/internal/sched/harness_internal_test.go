@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/claimonce/claimonce/internal/optionaltime"
 )
 
 // A harness simulates the worker and the clock. It calls ProcessDueTimers only at the time that NextWakeTime returns,
@@ -114,7 +116,7 @@ func (h *harness) advance() {
 	if h.storeIsSlow {
 		inHandlers = 0
 	}
-	h.now = laterTime(h.now, h.s.NextWakeTime())
+	h.now = optionaltime.Latest(h.now, h.s.NextWakeTime())
 	h.s.ProcessDueTimers(h.now, inHandlers)
 	h.afterEvent()
 }
