@@ -111,7 +111,7 @@ func (w *Worker) healthSnapshot() (h Health, oldest *Delivery) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	h = w.health
-	h.LastReceive = latestTime(h.LastReceive, polledAt)
+	h.LastReceive = optionaltime.Latest(h.LastReceive, polledAt)
 	h.Receiving = h.Receiving && !w.gate.isBlockedBy(tooManyHung)
 	if w.storeOutage.reported { // A ping failed, or the errors have persisted for outageReportDelay.
 		h.StoreErr = w.storeOutage.err
@@ -189,13 +189,6 @@ func (w *Worker) receivingRecoveredLocked(lastResponse time.Time) bool {
 	return w.polledAt.After(w.receiveFailedAt) && time.Since(w.polledAt) >= minWait
 }
 
-func latestTime(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
-}
-
 // The rest of this file detects stalls: conditions that only a restart can fix.
 
 // MaxHungTime is how long a single call may ignore cancellation before an otherwise healthy worker is reported as
@@ -222,14 +215,14 @@ func (w *Worker) detectStallLocked(h Health, sourceErr error) error {
 		return sourceErr
 	}
 	// Nothing can start while the gate is blocked (during a pause, for example), so exclude that time.
-	progressAt := latestTime(w.progressAt, w.gate.clearedAt)
+	progressAt := optionaltime.Latest(w.progressAt, w.gate.clearedAt)
 	if err := w.detectDeliveryStallLocked(h, progressAt); err != nil {
 		return err
 	}
 	// Silence means that the source is stuck only if it normally reports empty polls (LastPoll), there is no error to
 	// explain the silence, and the worker has capacity and is allowed to receive.
 	shouldPoll := w.caps.LastPoll != nil && h.ReceiveErr == nil && h.InFlight < w.cfg.Workers && !w.gate.isBlocked()
-	silentFor := time.Since(latestTime(progressAt, latestTime(h.LastReceive, w.polledAt)))
+	silentFor := time.Since(optionaltime.Latest(progressAt, h.LastReceive, w.polledAt))
 	if shouldPoll && silentFor >= w.stallTimeout() {
 		return fmt.Errorf("the source has not reported a broker response or an error for %v",
 			silentFor.Round(time.Second))
@@ -239,8 +232,8 @@ func (w *Worker) detectStallLocked(h Health, sourceErr error) error {
 
 // detectDeliveryStallLocked returns an error if the messages that the worker holds are stuck.
 func (w *Worker) detectDeliveryStallLocked(h Health, progressAt time.Time) error {
-	if stalledFor := time.Since(latestTime(progressAt, w.stallResetAt)); stalledFor >= w.stallTimeout() &&
-		w.expectsAnyProgressLocked() {
+	stalledFor := time.Since(optionaltime.Latest(progressAt, w.stallResetAt))
+	if stalledFor >= w.stallTimeout() && w.expectsAnyProgressLocked() {
 		return fmt.Errorf("no progress for %v: %d messages held, %d handlers running, "+
 			"%d of them ignoring cancellation",
 			stalledFor.Round(time.Second), h.InFlight, h.Running, h.HungHandlers)
