@@ -4,16 +4,9 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"sync/atomic"
-	"time"
 
-	"github.com/claimonce/claimonce/internal/backoff"
 	"github.com/claimonce/claimonce/ops/audit"
 )
-
-// maxConcurrentKeys is how many keys, or their dead letters, are handled concurrently. Each makes its own requests to
-// the store, so handling a million keys sequentially would take half a day.
-const maxConcurrentKeys = 16
 
 // RateAndProgressOptions configures rate limiting and progress reporting for a bulk decision or an import. The zero
 // value disables both.
@@ -25,42 +18,25 @@ type RateAndProgressOptions struct {
 	Progress func()
 }
 
-// mapConcurrently calls handle on the items concurrently and returns the results in order. After an error it starts no
-// new calls but lets those in flight finish, because a canceled write could be applied without its audit entry.
+// mapConcurrently calls handle on the items with a [runner], and returns the results in order. It stops at the first
+// error.
 func mapConcurrently[T, R any](
 	ctx context.Context, opts RateAndProgressOptions, items []T, handle func(T) (R, error),
 ) ([]R, error) {
-	var (
-		results = make([]R, len(items))
-		slots   = make(chan struct{}, maxConcurrentKeys)
-		wg      sync.WaitGroup
-		mu      sync.Mutex // guards errs and serializes calls to Progress
-		errs    []error
-		stopped atomic.Bool
-	)
-	start := time.Now()
-	for i, item := range items {
-		opts.throttle(ctx, start, i)
-		slots <- struct{}{}
-		if stopped.Load() || ctx.Err() != nil {
-			wg.Wait()
-			return results, joinFirstAndAuditErrors(append(errs, context.Cause(ctx)))
+	results := make([]R, len(items))
+	var progressMu sync.Mutex
+	errs := newRunner(opts.PerSecond).run(ctx, len(items), nil, func(i int) (err error) {
+		results[i], err = handle(items[i])
+		if err == nil && opts.Progress != nil {
+			progressMu.Lock()
+			defer progressMu.Unlock()
+			opts.Progress()
 		}
-		wg.Go(func() {
-			defer func() { <-slots }()
-			var err error
-			results[i], err = handle(item)
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				stopped.Store(true)
-				errs = append(errs, err)
-			} else if opts.Progress != nil {
-				opts.Progress()
-			}
-		})
+		return err
+	})
+	if len(errs) < len(items) {
+		errs = append(errs, context.Cause(ctx))
 	}
-	wg.Wait()
 	return results, joinFirstAndAuditErrors(errs)
 }
 
@@ -97,7 +73,7 @@ func readUntilFull[T, R any](
 ) (more bool, _ error) {
 	var reader recordReader[T, R]
 	for len(items) > 0 && room() > 0 {
-		n := min(len(items), room(), maxConcurrentKeys)
+		n := min(len(items), room(), MaxConcurrentKeys)
 		if reader.sequential {
 			n = 1
 		}
@@ -115,22 +91,13 @@ func readUntilFull[T, R any](
 	return len(items) > 0, nil
 }
 
-// throttle waits until the item at index is due. Due times are computed relative to start because sub-millisecond
-// sleeps take much longer than requested, so a fixed pause between items would fall behind the target rate.
-func (opts RateAndProgressOptions) throttle(ctx context.Context, start time.Time, index int) {
-	if opts.PerSecond > 0 {
-		due := start.Add(time.Duration(float64(index) / opts.PerSecond * float64(time.Second)))
-		backoff.Sleep(ctx, time.Until(due))
-	}
-}
-
 // joinFirstAndAuditErrors joins the first error with every [audit.UnauditedError] and drops the rest, which usually
 // repeat the first. An UnauditedError must be kept because it reports that a record changed and holds the audit entry
 // that could not be stored.
 func joinFirstAndAuditErrors(errs []error) error {
 	var kept []error
-	for i, err := range errs {
-		if _, unaudited := errors.AsType[*audit.UnauditedError](err); i == 0 || unaudited {
+	for _, err := range errs {
+		if _, unaudited := errors.AsType[*audit.UnauditedError](err); unaudited || err != nil && len(kept) == 0 {
 			kept = append(kept, err)
 		}
 	}

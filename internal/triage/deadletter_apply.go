@@ -2,9 +2,6 @@ package triage
 
 import (
 	"context"
-	"math"
-	"sync"
-	"time"
 
 	"github.com/claimonce/claimonce/internal/detachedctx"
 )
@@ -35,35 +32,38 @@ type ReportFunc func(l DeadLetter, result error) error
 func (b *DeadLetterBatch) Apply(
 	ctx context.Context, action DeadLetterAction, deadLetters []DeadLetter, perSecond float64, report ReportFunc,
 ) error {
-	if b.redriver.commitsOffsets() {
-		return b.applyInOrder(ctx, action, deadLetters, perSecond, report)
-	}
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	callCtx, cancel := detachedctx.WithGracePeriod(ctx, callTimeout)
 	defer cancel()
-	limiter := newCallLimiter(perSecond)
-	for _, round := range splitIntoRounds(deadLetters) {
-		var wg sync.WaitGroup
-		for _, l := range round {
-			if !limiter.acquire(ctx) {
-				wg.Wait()
-				return context.Cause(ctx)
-			}
-			wg.Go(func() {
-				defer limiter.release()
-				if err := report(l, b.applyOne(callCtx, l, action)); err != nil {
-					stop(err)
-				}
-			})
+	finish := func(l DeadLetter, result error) error {
+		b.recordResult(l, result)
+		err := report(l, result)
+		if err != nil {
+			stop(err)
 		}
-		wg.Wait()
+		return err
+	}
+	r := newRunner(perSecond)
+	if !b.redriver.commitsOffsets() {
+		for _, round := range splitIntoRounds(deadLetters) {
+			r.run(ctx, len(round), nil, func(i int) error { return finish(round[i], action.apply(callCtx, round[i])) })
+		}
+		return context.Cause(ctx)
+	}
+	for len(deadLetters) > 0 && ctx.Err() == nil {
+		window := nextWindow(deadLetters, perSecond)
+		prepared := r.run(ctx, len(window),
+			func(i int) error { return action.admit(window[i]) },
+			func(i int) error { return action.prepare(callCtx, window[i]) })
+		action.performWindow(callCtx, window[:len(prepared)], prepared, finish)
+		deadLetters = deadLetters[len(prepared):]
 	}
 	return context.Cause(ctx)
 }
 
-func (b *DeadLetterBatch) applyOne(ctx context.Context, l DeadLetter, action DeadLetterAction) (err error) {
-	defer func() { b.recordResult(l, err) }()
+// apply runs all stages for one dead letter.
+func (action DeadLetterAction) apply(ctx context.Context, l DeadLetter) error {
 	if err := action.admit(l); err != nil {
 		return err
 	}
@@ -98,35 +98,3 @@ func splitIntoRounds(deadLetters []DeadLetter) (rounds [][]DeadLetter) {
 	}
 	return rounds
 }
-
-// A callLimiter limits both the rate of calls and how many are in flight. The rate may protect a provider, so a stall
-// must not be followed by a burst. The limiter therefore uses a ticker, which drops missed ticks, and allows at most a
-// second's worth of calls in flight, because stalled calls resume together.
-type callLimiter struct {
-	slots chan struct{}
-	ticks <-chan time.Time // nil if the rate is unlimited
-}
-
-func newCallLimiter(perSecond float64) callLimiter {
-	if perSecond <= 0 {
-		return callLimiter{slots: make(chan struct{}, maxConcurrentKeys)}
-	}
-	return callLimiter{
-		slots: make(chan struct{}, int(min(math.Ceil(perSecond), maxConcurrentKeys))),
-		ticks: time.Tick(time.Duration(float64(time.Second) / perSecond)),
-	}
-}
-
-// acquire waits until a call may start. It returns false if ctx is done, after which the limiter must not be used.
-func (l callLimiter) acquire(ctx context.Context) bool {
-	l.slots <- struct{}{}
-	if l.ticks != nil {
-		select {
-		case <-l.ticks:
-		case <-ctx.Done():
-		}
-	}
-	return ctx.Err() == nil
-}
-
-func (l callLimiter) release() { <-l.slots }

@@ -14,7 +14,7 @@ import (
 // timeout while a batch is being read or handled, and releases the messages afterward.
 
 // maxConcurrentVisibilityChanges is how many messages are extended or released concurrently. It exceeds
-// [maxConcurrentKeys] because the source combines these calls into batch requests.
+// [MaxConcurrentKeys] because the source combines these calls into batch requests.
 const maxConcurrentVisibilityChanges = 100
 
 // markSettled records that m was acked or nacked, so that the batch no longer extends or releases it.
@@ -111,20 +111,16 @@ func (b *DeadLetterBatch) releaseUntilStalled(ctx context.Context, messages []*q
 // callConcurrently makes the call for each message until ctx is done, in order within each FIFO group. A slow call
 // delays only the rest of its own group.
 func callConcurrently(ctx context.Context, messages []*queue.Message, call func(*queue.Message)) {
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, maxConcurrentVisibilityChanges)
-	for _, group := range splitByGroup(messages) {
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
-			for _, m := range group {
-				if ctx.Err() == nil {
-					call(m)
-				}
+	groups := splitByGroup(messages)
+	r := runner{maxInFlight: maxConcurrentVisibilityChanges}
+	r.run(ctx, len(groups), nil, func(i int) error {
+		for _, m := range groups[i] {
+			if ctx.Err() == nil {
+				call(m)
 			}
-		})
-	}
-	wg.Wait()
+		}
+		return nil
+	})
 }
 
 // splitByGroup returns the messages of each FIFO group, in order. A message without a group forms its own.
