@@ -75,18 +75,11 @@ func (c *compareCmd) recordPayments(ctx context.Context, result compare.Comparis
 		return err
 	}
 	c.previewPayments(booked, warnings)
-	switch planned := booked.Count(triage.BookedPlanned); {
-	case planned == 0:
-	case c.confirm.previewOnly():
-		c.suggestApply()
-	default:
-		prompt := pluralize(planned, "payment") + " to record. This cannot be undone."
-		if ok, err := c.confirm.confirmed(ctx, c.app, prompt); !ok {
-			return err
-		}
-		if err := c.enableAuditedWrites(ctx); err != nil {
-			return err
-		}
+	planned := booked.Count(triage.BookedPlanned)
+	if err := c.confirmPlan(ctx, c.confirm, planned, "payment", "record"); err != nil {
+		return err
+	}
+	if planned > 0 && !c.confirm.previewOnly() {
 		err = c.applyPayments(ctx, booked, rate)
 	}
 	if err == nil {

@@ -126,21 +126,13 @@ func (e *eraseCmd) erase(ctx context.Context, args []string) error {
 	}
 	e.preview(plan)
 	planned := countErase(plan, triage.ErasePlanned)
-	if e.confirm.previewOnly() {
-		if planned > 0 {
-			e.suggestApply()
-		}
+	switch err := e.confirmPlan(ctx, e.confirm, planned, "record", "erase"); {
+	case err != nil:
+		return err
+	case e.confirm.previewOnly():
 		return e.printItemsIfJSON(plan)
-	}
-	if planned == 0 {
+	case planned == 0:
 		return e.report(plan, nil)
-	}
-	prompt := pluralize(planned, "record") + " to erase. This cannot be undone."
-	if ok, err := e.confirm.confirmed(ctx, e.app, prompt); !ok {
-		return err
-	}
-	if err := e.enableAuditedWrites(ctx); err != nil {
-		return err
 	}
 	return e.report(plan, e.apply(ctx, plan, planned))
 }
