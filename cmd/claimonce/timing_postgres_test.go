@@ -22,11 +22,11 @@ func TestPostgresKeepsUpWithALargeInput(t *testing.T) {
 	basetest.SkipIfShort(t)
 	pgtest.NewSchemaURL(t) // The server must start outside the bubble.
 	timeInterfaces(t, func(e *discardEnv) {
-		// The default size of the pool depends on the number of CPUs.
-		e.env["CLAIMONCE_POSTGRES"] = strings.Replace(pgtest.NewSchemaURL(e.t), "max_conns=8", "max_conns=16", 1)
+		e.env["CLAIMONCE_POSTGRES"] = strings.Replace(pgtest.NewSchemaURL(e.t), "&pool_max_conns=8", "", 1)
 		e.postgresDial = dialDistantPostgres
 		e.exec("table create", exitOK)
 		cfg := orPanic(pgxpool.ParseConfig(e.env["CLAIMONCE_POSTGRES"]))
+		cfg.MaxConns = callers // The default depends on the number of CPUs.
 		cfg.ConnConfig.DialFunc = dialDistantPostgres
 		pool, err := pgxpool.NewWithConfig(e.t.Context(), cfg)
 		basetest.Must(e.t, err)
