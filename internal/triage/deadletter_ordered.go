@@ -19,8 +19,8 @@ const (
 	windowsPerSecond = 4
 )
 
-// errStopped is the result of a dead letter that was prepared, but would have overtaken the one that stopped the run.
-var errStopped = errors.New("stopped because an earlier dead letter failed")
+// ErrStopped is the result of a dead letter that was prepared, but would have overtaken the one that stopped the run.
+var ErrStopped = errors.New("stopped because an earlier dead letter failed")
 
 // nextWindow returns the first few dead letters. It ends before a repeated idempotency key, whose record must be reread
 // after the earlier dead letter has been sent.
@@ -59,7 +59,7 @@ func (action DeadLetterAction) performWindow(
 			case togetherErr != nil:
 				err = togetherErr
 			case stopped:
-				err = errStopped
+				err = ErrStopped
 			default:
 				err = action.perform(ctx, l)
 			}

@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// Both callers of RedriveOne filter out these dead letters first, so only this test covers its own check. The
+// The CLI and the console filter out these dead letters first, so only this test covers the action's own check. The
 // zero-value batch has no destination to send to.
 func TestRedriveOneRejectsBlockedAndInvalidDeadLetters(t *testing.T) {
 	t.Parallel()

@@ -32,7 +32,7 @@ type Redriver struct {
 	Count func(ctx context.Context) (int64, error)
 	// Send copies a dead letter to its destination, then acks it. The copy must keep the message's age and
 	// carry m.Identity. It must drop the broker's own deduplication ID, or the broker could discard it as a duplicate
-	// and the ack would lose the message.
+	// and the ack would lose the message. Unless HoldTime is 0, Send is called concurrently for unrelated messages.
 	Send        func(ctx context.Context, m *queue.Message) error
 	HoldTime    time.Duration // how long a received message stays hidden; 0 means until DeadLetters is closed
 	JoinTimeout time.Duration // extra time to wait for the first dead letter
