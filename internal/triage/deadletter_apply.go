@@ -45,6 +45,7 @@ func (b *DeadLetterBatch) Apply(
 		return err
 	}
 	r := newRunner(perSecond)
+	r.awaitTurn(ctx) // Skip the first turn, so that a series of short runs cannot exceed the rate.
 	if !b.redriver.commitsOffsets() {
 		for _, round := range splitIntoRounds(deadLetters) {
 			r.run(ctx, len(round), nil, func(i int) error { return finish(round[i], action.apply(callCtx, round[i])) })
