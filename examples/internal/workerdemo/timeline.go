@@ -3,12 +3,10 @@ package workerdemo
 import (
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/examples/internal/workerdemo/bank"
 	"github.com/claimonce/claimonce/queue"
 )
@@ -16,10 +14,9 @@ import (
 // A refundTimeline prints what happens to one refund. Each line reports an actual event from the worker or the bank, so
 // a run against existing records shows only skipped messages.
 type refundTimeline struct {
-	out        *display
-	key        dedupe.Key
-	started    time.Time
-	reportWait sync.Once // reports a waiting duplicate only once, even if it is redelivered many times
+	out     *display
+	key     dedupe.Key
+	started time.Time
 }
 
 // startTimeline follows the first refund whose response will be lost, or the first request if there is none.
@@ -74,8 +71,6 @@ func (r *refundTimeline) onDelivery(e consumer.Event) {
 	case e.Key != r.key:
 	case e.Disposition == queue.DeadLettered:
 		r.print("worker", "dead-letters the message: "+explainDeadLetter(e.Reason))
-	case e.Outcome == outcome.InProgress || e.Outcome == outcome.Unknown:
-		r.reportWait.Do(func() { r.print("worker", "gets a duplicate and makes it wait") })
 	case e.Disposition == queue.Acked && e.Skipped:
 		r.print("worker", "gets the message again and skips it: already paid")
 	}

@@ -101,6 +101,9 @@ func (k *Killer) pointsAroundWrite(next store.Record) (before, after Point, _ er
 	case now != was && now.runningStep != "":
 		k.owners[next.Lease.Owner] = now
 		return BeforeStepStart, 0, nil // BeforeEffect serves as the kill point after this write.
+	case was.runningStep != "" && now.steps > 0 && next.Steps[now.steps-1].State == store.StepDeclined:
+		k.owners[next.Lease.Owner] = now
+		return BeforeCompletion, 0, nil // A decline is stored before the attempt ends.
 	case now != was && (k.killPoint == BeforeStepStart || k.killPoint == BeforeCompletion):
 		// Block this lease renewal. It could persist a step's result just before the process is killed, which would
 		// make recovery nondeterministic.
