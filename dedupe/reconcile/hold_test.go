@@ -46,6 +46,12 @@ func (l *lockedText) Write(p []byte) (int, error) {
 	return l.Builder.Write(p)
 }
 
+func (l *lockedText) String() string {
+	l.Lock()
+	defer l.Unlock()
+	return l.Builder.String()
+}
+
 // A burstStore counts the calls for the shared record of a burst, and can deny them.
 type burstStore struct {
 	store.Store
