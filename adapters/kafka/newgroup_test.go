@@ -141,6 +141,25 @@ func TestNewGroupIsRefusedUnlessAllRecordsAreRecent(t *testing.T) {
 	}
 }
 
+// An empty partition has no recent record, so the client asks for its end offset, which has moved by then.
+func TestFirstRecordThatArrivesDuringTheCheckIsNotOld(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newFixture(t, 1)
+		var askedByTime bool
+		x.ControlKey(kmsg.ListOffsets.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
+			if askedByTime {
+				x.DropControl()
+				x.SleepControl(func() { x.produceJobs(0, 1) })
+			}
+			list, ok := r.(*kmsg.ListOffsetsRequest)
+			askedByTime = ok && list.Topics[0].Partitions[0].Timestamp > 0
+			return nil, nil, false
+		})
+		basetest.Must(t, x.checkWorker(dedupe.AtMostOnce()))
+	})
+}
+
 func TestFailingLeaderDelaysOnlyANewGroup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
