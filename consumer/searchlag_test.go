@@ -261,7 +261,7 @@ func TestLastReceiveWaitsForItsFirstLookup(t *testing.T) {
 	})
 }
 
-func TestOrderedMessageWaitsAfterItsFirstResendButNotAfterLaterOnes(t *testing.T) {
+func TestOrderedPaymentThatAlwaysFailsWaitsOnlyOnce(t *testing.T) {
 	t.Parallel()
 	withSearchLag(t, 100, func(e *searchLagEnv) {
 		e.cfg.Handler = consumer.Call(func(context.Context, string, payment) (string, error) {
@@ -269,9 +269,9 @@ func TestOrderedMessageWaitsAfterItsFirstResendButNotAfterLaterOnes(t *testing.T
 			return "", errPlain
 		})
 		e.send(1, "seller")
-		e.runFor(2 * time.Hour)
-		e.want(2, 1, 0)
-		e.runFor(30 * time.Minute)
+		e.runFor(time.Hour)
+		e.want(1, 1, 0)
+		e.runFor(15 * time.Minute)
 		if got := e.calls.Load(); got < 4 {
 			t.Errorf("got %d calls, want at least 4", got)
 		}

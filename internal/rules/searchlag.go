@@ -47,18 +47,12 @@ func (b Burst) ResendAfterOutage(rec *store.Record, maxSearchLag time.Duration) 
 // IsOrdered reports whether rec's last claim came from a message that blocks its group while it waits.
 func IsOrdered(rec *store.Record) bool { return rec.Recovery.QueuedFor > 0 }
 
-// queuedFor returns the [store.Recovery].QueuedFor of a claim that follows rec's last attempt.
-func (m *stateMachine) queuedFor(e Claim, rec *store.Record) time.Duration {
+// queuedFor returns the [store.Recovery].QueuedFor of a claim.
+func (m *stateMachine) queuedFor(e Claim) time.Duration {
 	if e.OrderedSince.IsZero() {
 		return 0
 	}
-	queued := max(m.now.Sub(e.OrderedSince).Truncate(time.Millisecond), time.Millisecond)
-	// The first attempt's wait must not leave the resend, or the next step, unprotected. If later attempts waited too,
-	// a payment that always fails would block its group for days.
-	if IsOrdered(rec) && rec.Retry.Attempt <= 1 {
-		return min(queued, rec.Recovery.QueuedFor)
-	}
-	return queued
+	return max(m.now.Sub(e.OrderedSince).Truncate(time.Millisecond), time.Millisecond)
 }
 
 // AwaitsSearchLag reports whether rec is held until its MaxSearchLag has passed, rather than by a burst. The hold's
