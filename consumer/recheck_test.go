@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
 // The lease, the clock skew and the maxLatency of withSearchLag.
@@ -48,5 +49,53 @@ func TestAttemptThatStaysForItsLookupIsReportedAtOnce(t *testing.T) {
 		if got := <-events; got.Ran || got.Disposition != queue.Acked || got.Err != nil || got.Duration > time.Second {
 			t.Errorf("got %+v, want a quick ack without a run", got)
 		}
+	})
+}
+
+func TestMessageThatStaysForItsLookupCountsAsBlockingItsGroup(t *testing.T) {
+	t.Parallel()
+	withSearchLag(t, 100, func(e *searchLagEnv) {
+		e.shows.Store(true)
+		e.send(2, "seller")
+		c, stop := e.start(e.cfg)
+		defer stop()
+		elapse(2 * time.Minute)
+		basetest.WantEqual(t, "blocked groups", c.Health().BlockedGroups, 1)
+		elapse(10 * time.Minute)
+		basetest.WantEqual(t, "blocked groups at the end", c.Health().BlockedGroups, 0)
+	})
+}
+
+func TestShutdownDeadLettersNoUntriedMessageBehindALostResponse(t *testing.T) {
+	t.Parallel()
+	withSearchLag(t, 1, func(e *searchLagEnv) {
+		e.send(5, "seller")
+		e.runFor(time.Minute)
+		e.want(5, 0, 5)
+	})
+}
+
+func TestShutdownOnTheLastReceiveReportsTheUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	withSearchLag(t, 1, func(e *searchLagEnv) {
+		e.send(1, "")
+		e.runFor(time.Minute)
+		e.want(1, 0, 1)
+		basetest.WantEqual(t, "the reason", e.source.DeadLetters()[0].Reason, deadletter.OutcomeUnknown)
+	})
+}
+
+func TestRunAfterALookupGetsAFreshDeliveryContext(t *testing.T) {
+	t.Parallel()
+	withSearchLag(t, 100, func(e *searchLagEnv) {
+		type key struct{}
+		e.cfg.DeliveryContext = func(ctx context.Context, _ *queue.Message) context.Context {
+			basetest.WantEqual(t, "the earlier run's value", ctx.Value(key{}), nil)
+			return context.WithValue(ctx, key{}, 1)
+		}
+		e.shows.Store(true)
+		e.send(1, "")
+		e.runFor(5 * time.Minute)
+		e.want(1, 0, 0)
 	})
 }

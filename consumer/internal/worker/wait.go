@@ -11,10 +11,7 @@ import (
 // the decision of [retrypolicy.Place], within the message's retention period.
 func (d *Delivery) Wait(wait retrypolicy.Wait) queue.Settlement {
 	situation := retrypolicy.Situation{Receives: d.ReceiveBudget(), Visibility: d.w.visibility, InBatch: d.w.batchMode}
-	// With a retry topic, a nack lets the rest of the group continue.
-	if wait.Recheck > 0 && (!d.w.hasRetryTopic() || d.Message.Group == "") {
-		d.w.withLock(func() { situation.HasRoom = d.w.scheduler.CanPark(&d.entry) })
-	}
+	situation.CanPark = wait.Recheck > 0 && d.canParkFor(wait.Recheck)
 	p := retrypolicy.Place(wait, situation, retrypolicy.RandomJitter)
 	switch p.Location {
 	case retrypolicy.Parked:
@@ -29,6 +26,16 @@ func (d *Delivery) Wait(wait retrypolicy.Wait) queue.Settlement {
 	nack := Nack(p.Delay)
 	nack.Backoff = wait.Backoff
 	return d.FitToRetention(nack)
+}
+
+// canParkFor reports whether d can stay for the given time without risking its expiry or delaying other messages. With
+// a retry topic, a nack would let the rest of its group continue.
+func (d *Delivery) canParkFor(delay time.Duration) (ok bool) {
+	if !d.retention().IsInFirstHalf(time.Now().Add(delay)) || d.w.hasRetryTopic() && d.Message.Group != "" {
+		return false
+	}
+	d.w.withLock(func() { ok = d.w.scheduler.CanPark(&d.entry) })
+	return ok
 }
 
 // RetryLater is short for a [Delivery.Wait] with nothing but a delay.

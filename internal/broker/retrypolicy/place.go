@@ -41,7 +41,7 @@ type Situation struct {
 	Receives   ReceiveBudget
 	Visibility time.Duration
 	InBatch    bool // The caller of a batch has a deadline, so the message cannot stay.
-	HasRoom    bool // The message can stay without delaying others that could run.
+	CanPark    bool // The message can stay for its recheck without expiring, or delaying others that could run.
 }
 
 // A Location is where a message waits.
@@ -70,8 +70,11 @@ const maxRecheck = MaxDelay / 2
 // Place decides whether a message waits in the worker, returns to its queue, or becomes a dead letter.
 func Place(w Wait, s Situation, jitter Jitter) Placement {
 	p := placeWithoutRecheck(w, s, jitter)
-	if w.Recheck <= 0 || w.Recheck > maxRecheck || s.InBatch || !s.HasRoom || p.Location == InDeadLetterQueue {
+	if w.Recheck <= 0 || w.Recheck > maxRecheck || s.InBatch || !s.CanPark {
 		return p
+	}
+	if p.Location == InDeadLetterQueue {
+		return Placement{Location: Parked, Delay: w.Recheck}
 	}
 	return Placement{Location: Parked, Delay: min(w.Recheck, p.Delay), RequeueDelay: p.Delay}
 }
