@@ -16,7 +16,8 @@ import (
 // The server is the test's own, because other tests would change the number of free connections.
 func TestPostgresPoolGrowsOnlyIntoHalfOfTheFreeConnections(t *testing.T) {
 	t.Parallel()
-	pgtest.NewSchemaURL(t)                                           // This skips the test if PostgreSQL is not installed.
+	pgtest.NewSchemaURL(t) // This skips the test if PostgreSQL is not installed.
+
 	server, stop, err := pgtest.StartServer("-c max_connections=43") // Three are reserved for superusers.
 	basetest.Must(t, err)
 	t.Cleanup(stop)
