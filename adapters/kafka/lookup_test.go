@@ -10,8 +10,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/store/memstore"
 )
 
 // If the record waited in the worker, the broker would delete it, and a crash would then lose the payment.
@@ -20,7 +20,7 @@ func TestRecordWhoseLookupIsDueAfterItsRetentionLeavesItsTopic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const retention, left = 4 * time.Hour, 20 * time.Minute
 		x := newFixture(t, 1)
-		x.store = memstore.New()
+		x.store = workertest.NewStore()
 		x.setRetention(retention)
 		x.cfg.Recovery = reconcile.Lookup(2*left, func(context.Context, reconcile.Query) (string, bool, error) {
 			return "", false, nil

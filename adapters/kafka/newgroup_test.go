@@ -162,15 +162,17 @@ func TestFirstRecordThatArrivesDuringTheCheckIsNotOld(t *testing.T) {
 
 func TestFailingLeaderDelaysOnlyANewGroup(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		x := newFixture(t, 1)
-		x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.ListOffsets}, Err: kerr.LeaderNotAvailable, Count: -1})
-		if err := x.checkWorker(dedupe.AtMostOnce()); err == nil || errors.Is(err, queue.ErrMisconfigured) {
-			t.Errorf("got %v, want an error that the worker retries", err)
-		}
-		x.startGroupAtBeginning(1)
-		basetest.Must(t, x.checkWorker(dedupe.AtMostOnce()))
-	})
+	for _, failure := range []*kerr.Error{kerr.LeaderNotAvailable, kerr.UnknownTopicOrPartition} {
+		synctest.Test(t, func(t *testing.T) {
+			x := newFixture(t, 1)
+			x.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.ListOffsets}, Err: failure, Count: -1})
+			if err := x.checkWorker(dedupe.AtMostOnce()); err == nil || errors.Is(err, queue.ErrMisconfigured) {
+				t.Errorf("got %v, want an error that the worker retries", err)
+			}
+			x.startGroupAtBeginning(1)
+			basetest.Must(t, x.checkWorker(dedupe.AtMostOnce()))
+		})
+	}
 }
 
 // The offsets show the operator tools which topics the group reads.
