@@ -12,31 +12,46 @@ import (
 
 // These figures are quoted in docs/benchmarks.md.
 const (
-	refundInterval = 500 * time.Millisecond
-	warmUpTime     = 20 * time.Second // from the first refund to the outage
-	outageTime     = time.Minute
-	freezeTime     = outageTime + 5*time.Minute // counts from the start of the outage
+	busyInterval  = 500 * time.Millisecond
+	quietInterval = 15 * time.Second
+	warmUpTime    = 20 * time.Second // from the first refund to the outage
+	outageTime    = time.Minute
+	freezeTime    = outageTime + 5*time.Minute // counts from the start of the outage
 )
 
-// A SearchHealth says what an outage does to the provider's search.
-type SearchHealth int
+// An OutageKind says how much traffic an outage meets, and what it does to the provider's search.
+type OutageKind int
 
-// Possible effects of an outage on the search.
+// The kinds of outage. A frozen search hides all new payments for freezeTime, far beyond the stated limit.
 const (
-	SearchFreezes      SearchHealth = iota // it hides all new payments for freezeTime, far beyond the stated limit
-	SearchStaysHealthy                     // it lags no more than usual
+	BusyAndFrozen OutageKind = iota
+	QuietAndFrozen
+	BusyAndHealthy
 )
 
-// SearchHealths lists all effects.
-func SearchHealths() []SearchHealth { return []SearchHealth{SearchFreezes, SearchStaysHealthy} }
+// OutageKinds lists all kinds.
+func OutageKinds() []OutageKind { return []OutageKind{BusyAndFrozen, QuietAndFrozen, BusyAndHealthy} }
 
-func (h SearchHealth) String() string { return [...]string{"freezes", "stays healthy"}[h] }
+func (k OutageKind) String() string {
+	return [...]string{
+		BusyAndFrozen:  "queue is busy, and the search freezes",
+		QuietAndFrozen: "queue is quiet, and the search freezes",
+		BusyAndHealthy: "queue is busy, and the search stays healthy",
+	}[k]
+}
+
+func (k OutageKind) refundInterval() time.Duration {
+	if k == QuietAndFrozen {
+		return quietInterval
+	}
+	return busyInterval
+}
 
 // A providerOutage is a period in which every payment request gets a 502. The zero value is an outage that is long
 // over.
 type providerOutage struct {
 	start  time.Time
-	search SearchHealth
+	kind   OutageKind
 	failed atomic.Int64 // the number of requests that have failed
 }
 
@@ -53,7 +68,7 @@ func (o *providerOutage) admit() (pays, fails bool) {
 
 // hides reports whether the outage currently keeps a payment out of the search results.
 func (o *providerOutage) hides(paidAt time.Time) bool {
-	return o.search == SearchFreezes && !paidAt.Before(o.start) && time.Since(o.start) < freezeTime
+	return o.kind != BusyAndHealthy && !paidAt.Before(o.start) && time.Since(o.start) < freezeTime
 }
 
 // An OutageResult describes what happened to the refunds of one outage trial.
@@ -70,13 +85,13 @@ type OutageTrialResult struct {
 	OutageResult
 
 	Contender string
-	Search    SearchHealth
+	Kind      OutageKind
 }
 
 // RunOutage sends steady traffic through an outage, waits until the contender has nothing left to do, and counts the
 // outcomes. The provider must be searchable.
-func (t SlowTrial) RunOutage(ctx context.Context, search SearchHealth) (OutageResult, error) {
-	r, err := t.newOutageRun(search)
+func (t SlowTrial) RunOutage(ctx context.Context, kind OutageKind) (OutageResult, error) {
+	r, err := t.newOutageRun(kind)
 	if err != nil {
 		return OutageResult{}, err
 	}
@@ -87,21 +102,21 @@ func (t SlowTrial) RunOutage(ctx context.Context, search SearchHealth) (OutageRe
 	return r.outageResult(end)
 }
 
-func (t SlowTrial) newOutageRun(search SearchHealth) (*slowTrialRun, error) {
+func (t SlowTrial) newOutageRun(kind OutageKind) (*slowTrialRun, error) {
 	r, err := t.newRun()
 	if err != nil {
 		return nil, err
 	}
 	r.bank.outage.start = time.Now().Add(startupTime + warmUpTime)
-	r.bank.outage.search = search
+	r.bank.outage.kind = kind
 	return r, nil
 }
 
 // sendSteadyTraffic sends refunds until a frozen search recovers. It follows a fixed schedule, so that every trial
 // sends the same number.
 func (r *slowTrialRun) sendSteadyTraffic(ctx context.Context) error {
-	start := r.bank.outage.start
-	for due := start.Add(-warmUpTime); due.Sub(start) < freezeTime; due = due.Add(refundInterval) {
+	start, interval := r.bank.outage.start, r.bank.outage.kind.refundInterval()
+	for due := start.Add(-warmUpTime); due.Sub(start) < freezeTime; due = due.Add(interval) {
 		if err := r.watchFor(ctx, time.Until(due)); err != nil {
 			return err
 		}

@@ -56,10 +56,10 @@ func (q *retryingQueue) Backlog(context.Context) (queued, deadLetters []string, 
 
 func (*retryingQueue) NeedsAttention(context.Context, string) (bool, error) { return false, nil }
 
-func playOutageInMemory(t *testing.T, search SearchHealth, retryAfter time.Duration) OutageResult {
+func playOutageInMemory(t *testing.T, kind OutageKind, retryAfter time.Duration) OutageResult {
 	t.Helper()
 	q := &retryingQueue{retryAfter: retryAfter, queued: map[string]bool{}}
-	r, err := SlowTrial{Provider: LaggingSearch, Queue: q}.newOutageRun(search)
+	r, err := SlowTrial{Provider: LaggingSearch, Queue: q}.newOutageRun(kind)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,27 +79,27 @@ func playOutageInMemory(t *testing.T, search SearchHealth, retryAfter time.Durat
 
 func TestOutageTrialCountsPaymentsAndTimeToSettle(t *testing.T) {
 	t.Parallel()
-	const refunds, failures = 760, 120
 	for _, c := range []struct {
-		search      SearchHealth
-		retryAfter  time.Duration
-		twice, lost int
+		kind                      OutageKind
+		retryAfter                time.Duration
+		failed, once, twice, lost int
 	}{
-		{SearchFreezes, maxLatency, failures / 2, 0},
-		{SearchFreezes, freezeTime, 0, 0},
-		{SearchStaysHealthy, maxLatency, 0, 0},
-		{SearchStaysHealthy, 0, 0, failures / 2},
+		{BusyAndFrozen, maxLatency, 120, 700, 60, 0},
+		{BusyAndFrozen, freezeTime, 120, 760, 0, 0},
+		{QuietAndFrozen, maxLatency, 4, 24, 2, 0},
+		{BusyAndHealthy, maxLatency, 120, 760, 0, 0},
+		{BusyAndHealthy, 0, 120, 700, 0, 60},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			got := playOutageInMemory(t, c.search, c.retryAfter)
+			got := playOutageInMemory(t, c.kind, c.retryAfter)
 			total := got.Counts.Total
 			counts := [...]int{got.Failed, total(PaidOnce), total(PaidTwice), total(Lost)}
-			if want := [...]int{failures, refunds - c.twice - c.lost, c.twice, c.lost}; counts != want {
-				t.Errorf("search %v, retry after %v: got %v failed, paid once, paid twice and lost, want %v",
-					c.search, c.retryAfter, counts, want)
+			if want := [...]int{c.failed, c.once, c.twice, c.lost}; counts != want {
+				t.Errorf("the %v, retry after %v: got %v failed, paid once, paid twice and lost, want %v",
+					c.kind, c.retryAfter, counts, want)
 			}
 			if (got.Settled - c.retryAfter).Abs() > 2*paymentTime {
-				t.Errorf("search %v: settled after %v, want about %v", c.search, got.Settled, c.retryAfter)
+				t.Errorf("the %v: settled after %v, want about %v", c.kind, got.Settled, c.retryAfter)
 			}
 		})
 	}

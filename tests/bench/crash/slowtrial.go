@@ -15,6 +15,7 @@ import (
 const (
 	// slowTrialTimeout limits the duration of a slow trial. A trial that times out has no result.
 	slowTrialTimeout = 16 * time.Minute
+	defaultWait      = time.Hour // claimonce's default MaxSearchLag, which extends that limit
 	// startupTime lets both workers start before the messages are sent, so that they share the work.
 	startupTime = 10 * time.Second
 	// resendAfter is long enough for the provider to forget a key, and for a cleanup job to delete a day-old record.
@@ -92,7 +93,11 @@ type sentRefund struct {
 func (r *slowTrialRun) run(ctx context.Context, phases ...func(context.Context) error) (TrialEndState, error) {
 	listener := httptest.NewServer(r.bank)
 	defer listener.Close()
-	ctx, cancel := context.WithTimeout(ctx, slowTrialTimeout)
+	timeout := slowTrialTimeout
+	if r.Variant == task.LookupAndWait {
+		timeout += defaultWait
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel() // Kill any worker left running after an error, or listener.Close would wait for its requests.
 
 	r.task = r.Queue.Task()

@@ -18,18 +18,18 @@ func (c OutageComparison) UpdatePage(root string) error {
 	return replaceMarkdownBlocks(root, outcomesPage, map[string]string{"outage": c.String()})
 }
 
-// String renders one Markdown table for each state of the search.
+// String renders one Markdown table for each kind of outage.
 func (c OutageComparison) String() string {
 	var b strings.Builder
 	b.WriteString(c.Environment + "\n")
-	for _, search := range crash.SearchHealths() {
-		fmt.Fprintf(&b, "\n**The search %v.**\n\n| | calls that failed |", search)
+	for _, kind := range crash.OutageKinds() {
+		fmt.Fprintf(&b, "\n**The %v.**\n\n| | calls that failed |", kind)
 		for _, o := range crash.Outcomes() {
 			fmt.Fprintf(&b, " %v |", o)
 		}
 		b.WriteString(" seconds to settle |\n|---|--:|" + strings.Repeat("--:|", len(crash.Outcomes())) + "--:|\n")
 		for _, r := range c.Results {
-			if r.Search == search {
+			if r.Kind == kind {
 				b.WriteString(outageRow(r))
 			}
 		}

@@ -11,7 +11,7 @@ import (
 // SlowComparison holds the results of the trials against slow providers.
 type SlowComparison struct {
 	Environment string                  // describes the machine and the servers
-	Results     []crash.SlowTrialResult // in column order; each contender has a tuned result for every provider
+	Results     []crash.SlowTrialResult // in column order; each column has a tuned result
 }
 
 // UpdatePage updates the outcomes and the recovery times in the repository at root.
@@ -43,7 +43,7 @@ type cellFunc func(tuned, untuned crash.ScenarioResult) string
 func (c SlowComparison) table(p crash.SlowProvider, alignment string, cell cellFunc) string {
 	var names []string
 	for _, r := range c.Results {
-		if !slices.Contains(names, r.Contender) {
+		if r.Provider == p && !slices.Contains(names, r.Contender) {
 			names = append(names, r.Contender)
 		}
 	}

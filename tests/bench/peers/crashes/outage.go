@@ -8,8 +8,7 @@ import (
 	"github.com/claimonce/claimonce/tests/bench/report"
 )
 
-// compareInOutage runs the tuned contenders whose names contain only through an outage, once with a search that
-// freezes and once with a healthy one.
+// compareInOutage runs the tuned contenders whose names contain only through each kind of outage.
 func (c crashComparison) compareInOutage(ctx context.Context, only string) (resultTables, error) {
 	const provider = crash.LaggingSearch
 	chosen := filterByName(slowContenders(provider, provider.Limits()), only)
@@ -21,12 +20,12 @@ func (c crashComparison) compareInOutage(ctx context.Context, only string) (resu
 		return nil, err
 	}
 	var trials []namedTrial[crash.OutageTrialResult]
-	for _, search := range crash.SearchHealths() {
+	for _, kind := range crash.OutageKinds() {
 		for _, one := range chosen {
 			plan := slowTrialPlan{one, provider, provider.Limits()}
 			trials = append(trials, namedTrial[crash.OutageTrialResult]{
-				name: fmt.Sprintf("%s, with a search that %v", one.name, search),
-				run:  func() (crash.OutageTrialResult, error) { return c.runOutageTrial(ctx, plan, search) },
+				name: fmt.Sprintf("%s: the %v", one.name, kind),
+				run:  func() (crash.OutageTrialResult, error) { return c.runOutageTrial(ctx, plan, kind) },
 			})
 		}
 	}
@@ -35,14 +34,14 @@ func (c crashComparison) compareInOutage(ctx context.Context, only string) (resu
 }
 
 func (c crashComparison) runOutageTrial(
-	ctx context.Context, p slowTrialPlan, search crash.SearchHealth,
+	ctx context.Context, p slowTrialPlan, kind crash.OutageKind,
 ) (crash.OutageTrialResult, error) {
-	result := crash.OutageTrialResult{Contender: p.name, Search: search}
+	result := crash.OutageTrialResult{Contender: p.name, Kind: kind}
 	trial, err := c.openSlowTrial(ctx, p)
 	if err != nil {
 		return result, err
 	}
 	defer trial.Queue.Close()
-	result.OutageResult, err = trial.RunOutage(ctx, search)
+	result.OutageResult, err = trial.RunOutage(ctx, kind)
 	return result, err
 }

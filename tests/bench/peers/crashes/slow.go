@@ -30,11 +30,12 @@ func slowContenders(p crash.SlowProvider, limits task.Limits) []contender {
 	if !limits.Known() {
 		return all // Lookup and SameKey both require a limit.
 	}
-	recovery := task.SameKey
-	if p.Searchable() {
-		recovery = task.Lookup
+	if !p.Searchable() {
+		return append(all, contender{"claimonce", claimonce, task.SameKey, openSQS})
 	}
-	return append(all, contender{"claimonce", claimonce, recovery, openSQS})
+	return append(all,
+		contender{"claimonce", claimonce, task.LookupAndWait, openSQS},
+		contender{"claimonce, no wait", claimonce, task.Lookup, openSQS})
 }
 
 // A slowTrialPlan specifies one slow trial.
