@@ -3,6 +3,7 @@ package engine_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -200,4 +201,33 @@ func TestLoadTreatsExpiredRecordAsAbsent(t *testing.T) {
 			t.Errorf("got %v, want the store's error", err)
 		}
 	})
+}
+
+func TestClaimIsRepeatedOnlyAfterLookupOfUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		outcome outcome.Outcome
+		err     error
+		isDue   bool
+		want    string
+	}{
+		"claimed":           {outcome.Claimed, nil, true, "claim"},
+		"in progress":       {outcome.InProgress, nil, true, "claim"},
+		"store error":       {outcome.Unknown, errStore, true, "claim"},
+		"lookup is not due": {outcome.Unknown, nil, false, "claim lookup"},
+		"lookup is due":     {outcome.Unknown, nil, true, "claim lookup reclaim"},
+	} {
+		var calls []string
+		lookupIfDue := func(context.Context, *engine.ClaimResult) bool {
+			calls = append(calls, "lookup")
+			return c.isDue
+		}
+		_, err := engine.ClaimWithLookup(t.Context(), lookupIfDue, func(afterLookup bool) (engine.ClaimResult, error) {
+			calls = append(calls, map[bool]string{false: "claim", true: "reclaim"}[afterLookup])
+			return engine.ClaimResult{Outcome: c.outcome}, c.err
+		})
+		if got := strings.Join(calls, " "); got != c.want || !errors.Is(err, c.err) {
+			t.Errorf("%s: got %q and %v, want %q and %v", name, got, err, c.want, c.err)
+		}
+	}
 }
