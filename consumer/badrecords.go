@@ -69,7 +69,7 @@ func (t *deliveryTask) nackUnusableRecord(err error) queue.Settlement {
 		return t.deadLetterInvalid(deadletter.UnknownFingerprintScheme, err)
 	}
 	t.ReportFailure()
-	settlement := t.RetryLater(retrypolicy.JitteredWait(lease, retrypolicy.RandomJitter))
+	settlement := t.Wait(retrypolicy.Wait{Delay: retrypolicy.JitteredWait(lease, retrypolicy.RandomJitter)})
 	if t.c.badRecords.markUnusable(t.Event.Key, time.Now().Add(settlement.Delay+unusableRecordTTL)) {
 		t.route.log.WarnContext(t.Context(), "a record cannot be used, so its message cannot run; "+
 			"repair the record, finish the upgrade, or list the old fingerprint settings in Fingerprint.Previous",

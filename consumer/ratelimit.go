@@ -12,15 +12,6 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-const (
-	// maxRateLimitWaiters is the number of rate-limited messages that may wait in a worker's memory. Any more are
-	// nacked, so that a flood from one tenant cannot crowd out other tenants' messages.
-	maxRateLimitWaiters = 5
-	// maxRateLimitWait is the longest that a rate-limited message may wait in memory. A short wait is better than a
-	// nack, because each redelivery counts toward the queue's maxReceiveCount.
-	maxRateLimitWait = 10 * time.Second
-)
-
 // A TenantLimiter limits the rate at which each tenant can create new idempotency keys. Its methods must be safe for
 // concurrent use. Package ratelimit provides an implementation.
 type TenantLimiter interface {
@@ -46,7 +37,7 @@ func (t *deliveryTask) applyRateLimit() (settlement queue.Settlement, ok bool) {
 	if reserved {
 		return worker.Postpone(wait), false
 	}
-	return t.RetryLater(retrypolicy.RateLimitedDelay(wait, t.Message.ReceiveCount)), false
+	return t.Wait(retrypolicy.Wait{Delay: retrypolicy.RateLimitedDelay(wait, t.Message.ReceiveCount)}), false
 }
 
 // chargeTenantLimiter counts a newly created record against its tenant's limit, unless Reserve already counted it.
@@ -72,7 +63,7 @@ func (t *deliveryTask) hasRecord() bool {
 // rateLimitWaiters tracks the rate-limited messages that are waiting in one worker's memory.
 type rateLimitWaiters struct {
 	mu            sync.Mutex
-	waitDeadlines [maxRateLimitWaiters]time.Time
+	waitDeadlines [retrypolicy.MaxRateLimitWaiters]time.Time
 }
 
 func (r *rateLimitWaiters) reserve(limiter TenantLimiter, tenant string) (wait time.Duration, ok bool) {
@@ -83,7 +74,7 @@ func (r *rateLimitWaiters) reserve(limiter TenantLimiter, tenant string) (wait t
 	if slot < 0 { // Too many messages are already waiting, so reserve a key only if one is available immediately.
 		return limiter.Reserve(tenant, 0)
 	}
-	if wait, ok = limiter.Reserve(tenant, maxRateLimitWait); ok {
+	if wait, ok = limiter.Reserve(tenant, retrypolicy.MaxRateLimitWait); ok {
 		r.waitDeadlines[slot] = now.Add(wait)
 	}
 	return wait, ok

@@ -13,9 +13,7 @@ import (
 // This file requeues messages that the worker will not settle, such as those that a poll returns during shutdown.
 
 // requeueDelay returns a single delay for all of ds, so that no message becomes visible before an earlier one in its
-// group. The delay is zero unless a message is close to the queue's maxReceiveCount: SQS counts every redelivery as a
-// receive, so rapid requeues could dead-letter a message that has never run. The delay is capped by the remaining
-// retention time of the oldest message.
+// group. Like a worker that shuts down, it uses [retrypolicy.ReceiveBudget.StopOrPauseDelay].
 func (s *Source) requeueDelay(ds []*delivery) (delay time.Duration) {
 	for _, d := range ds {
 		delay = max(delay, s.receiveBudget(d).StopOrPauseDelay())
@@ -25,10 +23,7 @@ func (s *Source) requeueDelay(ds []*delivery) (delay time.Duration) {
 		retention := retrypolicy.Retention{
 			Start: d.message.EnqueuedAt, Period: d.message.Retention, Visibility: s.cachedVisibility(d.adopted),
 		}
-		if retention.IsPastDeadline(now) {
-			return 0
-		}
-		delay = retention.Limit(delay, now)
+		delay = retention.LimitAtClose(delay, now)
 	}
 	return delay
 }

@@ -82,7 +82,7 @@ func (w *Worker) endHoldIfOldLocked(d *Delivery, now time.Time) {
 	}
 	deadline, ok := retention.Deadline()
 	if ok && d.HasDeadLetterQueue() && w.checkDueOrArmTimerLocked(deadline, now) {
-		w.settleAsyncLocked(d, settlementResult{Settlement: d.orderPreservingNack(0)}) // FitToRetention does the rest.
+		w.settleAsyncLocked(d, settlementResult{Settlement: d.requeue(retrypolicy.RetentionEnding)})
 		return
 	}
 	// Until the deadline, keep requeuing the message as a plain receive loop would. That raises its receive count, so

@@ -7,10 +7,10 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// Wait returns the settlement for a message that failed, or has to wait for some reason specific to it. It carries out
-// the decision of [retrypolicy.Place], within the message's retention period.
+// Wait returns the settlement for a message that failed or has to wait. It carries out the decision of
+// [retrypolicy.Place], within the message's retention period.
 func (d *Delivery) Wait(wait retrypolicy.Wait) queue.Settlement {
-	situation := retrypolicy.Situation{Receives: d.ReceiveBudget(), Visibility: d.w.visibility, InBatch: d.w.batchMode}
+	situation := d.situation()
 	situation.CanPark = wait.Recheck > 0 && d.canParkFor(wait.Recheck)
 	p := retrypolicy.Place(wait, situation, retrypolicy.RandomJitter)
 	switch p.Location {
@@ -23,9 +23,31 @@ func (d *Delivery) Wait(wait retrypolicy.Wait) queue.Settlement {
 		return lastDeliveryDeadLetter(0)
 	case retrypolicy.InQueue:
 	}
-	nack := Nack(p.Delay)
-	nack.Backoff = wait.Backoff
-	return d.FitToRetention(nack)
+	return d.FitToRetention(queue.Settlement{Disposition: queue.Nacked, Delay: p.Delay, Backoff: wait.Backoff})
+}
+
+// StopOrPauseNack returns the nack for a message that was interrupted or kept from running by a shutdown or a pause.
+func (d *Delivery) StopOrPauseNack() queue.Settlement {
+	// If the store never responded during the batch, it is probably hanging. Without a delay, Lambda would keep
+	// redelivering the message immediately until it reached maxReceiveCount and was dead-lettered.
+	if w := d.w; w.batchMode && !w.storeResponded.Load() && time.Since(w.startedAt) >= time.Second {
+		return d.Wait(retrypolicy.OutageWait(d.ReceiveBudget(), 0, 0, false))
+	}
+	return d.requeue(retrypolicy.StopOrPause)
+}
+
+// requeue returns the nack for a message that the worker cannot keep. On the last delivery, or at the end of the
+// retention period, settle turns the nack into a dead letter.
+func (d *Delivery) requeue(cause retrypolicy.Cause) queue.Settlement {
+	delay, keepOrder := retrypolicy.Requeue(cause, d.situation(), retrypolicy.RandomJitter)
+	return queue.Settlement{Disposition: queue.Nacked, Delay: delay, KeepOrder: keepOrder}
+}
+
+func (d *Delivery) situation() retrypolicy.Situation {
+	return retrypolicy.Situation{
+		Receives: d.ReceiveBudget(), Visibility: d.w.visibility, InBatch: d.w.batchMode,
+		SharedQueue: d.w.caps.CompetingConsumers, RetryAfter: time.Until(d.retryAt),
+	}
 }
 
 // canParkFor reports whether d can stay for the given time without risking its expiry or delaying other messages. With
@@ -36,11 +58,6 @@ func (d *Delivery) canParkFor(delay time.Duration) (ok bool) {
 	}
 	d.w.withLock(func() { ok = d.w.scheduler.CanPark(&d.entry) })
 	return ok
-}
-
-// RetryLater is short for a [Delivery.Wait] with nothing but a delay.
-func (d *Delivery) RetryLater(delay time.Duration) queue.Settlement {
-	return d.Wait(retrypolicy.Wait{Delay: delay})
 }
 
 // IsParked reports whether the current run has asked to stay for a recheck.

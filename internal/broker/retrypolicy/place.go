@@ -29,11 +29,13 @@ type HoldCondition uint8
 const (
 	OnLastReceive HoldCondition = iota + 1
 	NearLimit
+	Always
 )
 
 // MustStay reports whether the condition of HoldIf is met.
 func (w Wait) MustStay(receives ReceiveBudget) bool {
-	return w.HoldIf == OnLastReceive && receives.IsLast() || w.HoldIf == NearLimit && receives.NearLimit()
+	return w.HoldIf == Always || w.HoldIf == OnLastReceive && receives.IsLast() ||
+		w.HoldIf == NearLimit && receives.NearLimit()
 }
 
 // A Situation describes a delivery and the worker that has it.
@@ -42,6 +44,10 @@ type Situation struct {
 	Visibility time.Duration
 	InBatch    bool // The caller of a batch has a deadline, so the message cannot stay.
 	CanPark    bool // The message can stay for its recheck without expiring, or delaying others that could run.
+
+	// These fields matter only to [Requeue].
+	SharedQueue bool
+	RetryAfter  time.Duration // what is left of the provider's Retry-After
 }
 
 // A Location is where a message waits.

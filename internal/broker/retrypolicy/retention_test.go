@@ -49,6 +49,16 @@ func TestRetentionCapsLongDelay(t *testing.T) {
 	}
 }
 
+func TestClosingSourceDoesNotDelayMessagePastItsDeadline(t *testing.T) {
+	t.Parallel()
+	r := retrypolicy.Retention{Start: time.Now(), Period: 20 * hour, Visibility: minute}
+	for age, want := range map[time.Duration]time.Duration{hour: 5 * minute, 11 * hour: minute, 1170 * minute: 0} {
+		if got := r.LimitAtClose(5*minute, r.Start.Add(age)); got != want {
+			t.Errorf("at the age of %v: got %v, want %v", age, got, want)
+		}
+	}
+}
+
 func TestRunOfFailingRecordsLeavesTimeForTheRecordsBehindIt(t *testing.T) {
 	t.Parallel()
 	r := retrypolicy.Retention{Start: time.Now(), Period: 168 * hour}
