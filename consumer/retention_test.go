@@ -28,7 +28,7 @@ func TestFailingMessageIsDeadLetteredInTheLastTenthOfItsRetention(t *testing.T) 
 		reason   string
 	}{
 		"delayed": {dedupe.SameKey(time.Hour), dedupe.RetryAfter(errPlain, time.Hour), deadletter.RetentionEnding},
-		"held":    {dedupe.SameKey(time.Hour), dedupe.Unavailable(errPlain), deadletter.RetentionEnding},
+		"kept":    {dedupe.SameKey(time.Hour), dedupe.Unavailable(errPlain), deadletter.RetentionEnding},
 		"unknown": {dedupe.AtMostOnce(), errPlain, deadletter.OutcomeUnknown},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -47,7 +47,7 @@ func TestFailingMessageIsDeadLetteredInTheLastTenthOfItsRetention(t *testing.T) 
 	}
 }
 
-func TestHeldMessageIsReleasedHalfwayThroughRetention(t *testing.T) {
+func TestKeptMessageIsReleasedHalfwayThroughRetention(t *testing.T) {
 	t.Parallel()
 	withReceiveLimit(t, 3, func(t *testing.T, h *harness) {
 		h.Handle = workertest.HandlerFailingWith(dedupe.Unavailable(errPlain))
@@ -102,7 +102,7 @@ func TestDeniedDeadLetteringRedeliversWithoutRunningHandler(t *testing.T) {
 	})
 }
 
-func TestHeldMessageIsDeadLetteredInTimeWhileTheStoreIsDown(t *testing.T) {
+func TestKeptMessageIsDeadLetteredInTimeWhileTheStoreIsDown(t *testing.T) {
 	t.Parallel()
 	withReceiveLimit(t, 5, func(_ *testing.T, h *harness) {
 		defer h.StartWorker().Stop()
@@ -167,7 +167,7 @@ type sourceWithoutVisibility struct{ queue.Source }
 
 func (sourceWithoutVisibility) Describe() queue.Capabilities { return queue.Capabilities{} }
 
-func TestHeldMessagesAreDeadLetteredInTimeAcrossConsecutiveOutages(t *testing.T) {
+func TestKeptMessagesAreDeadLetteredInTimeAcrossConsecutiveOutages(t *testing.T) {
 	t.Parallel()
 	for _, storeFails := range []bool{false, true} { // If false, unknown outcomes throttle the worker instead.
 		inBubble(t, func(t *testing.T, h *harness) {

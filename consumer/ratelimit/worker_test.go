@@ -165,7 +165,7 @@ func TestFaultyLimiterDoesNotBlockWorker(t *testing.T) {
 				w := r.StartWorker()
 				elapse(10 * time.Minute)
 				if h := w.Health(); h.InFlight != 0 {
-					t.Errorf("health %+v, want nothing held after ten minutes", h)
+					t.Errorf("health %+v, want nothing in flight after ten minutes", h)
 				}
 				w.Stop()
 				r.WantQueueEmpty()

@@ -139,8 +139,8 @@ func (h *harness) printQueues() {
 	var rows []string
 	for _, scope := range h.s.scopes {
 		for _, q := range []*readyQueue{&scope.firstTries, &scope.retries} {
-			rows = append(rows, fmt.Sprintf("%s: credit %d, probe interval %v, %d ready",
-				queueName(q), q.credit, q.probeInterval.Round(time.Millisecond), len(q.ready)))
+			rows = append(rows, fmt.Sprintf("%s: credit %d, trial interval %v, %d ready",
+				queueName(q), q.credit, q.trialInterval.Round(time.Millisecond), len(q.ready)))
 		}
 	}
 	slices.Sort(rows)

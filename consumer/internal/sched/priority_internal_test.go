@@ -75,8 +75,8 @@ func TestEntryThatLeftLaneIsNotParkedAndDoesNotBlockEviction(t *testing.T) {
 		t.Errorf("got pool %v and error %v, want the idle pool and no error", done.pool, err)
 	}
 	s.ProcessDueTimers(now.Add(time.Hour), 0)
-	if got := s.TakeEvictions(); len(got) != 1 || got[0] != (Eviction{next, EvictHoldExpired}) {
-		t.Errorf("got evictions %v, want the unavailable entry to be evicted after its hold time", got)
+	if got := s.TakeEvictions(); len(got) != 1 || got[0] != (Eviction{next, EvictHandoff}) {
+		t.Errorf("got evictions %v, want the unavailable entry to be evicted after its handoff timeout", got)
 	}
 }
 

@@ -135,10 +135,10 @@ func (w *Worker) drainAndLog() {
 
 func (w *Worker) logStopped(start time.Time) {
 	w.mu.Lock()
-	held, n := len(w.inFlight), w.settledCounts
+	inFlight, n := len(w.inFlight), w.settledCounts
 	w.mu.Unlock()
-	w.log.Info("stopped", "took", time.Since(start).Round(time.Millisecond).String(), "held", held,
-		"received", int64(held)+n[queue.Acked]+n[queue.Nacked]+n[queue.Abandoned]+n[queue.DeadLettered],
+	w.log.Info("stopped", "took", time.Since(start).Round(time.Millisecond).String(), "held", inFlight,
+		"received", int64(inFlight)+n[queue.Acked]+n[queue.Nacked]+n[queue.Abandoned]+n[queue.DeadLettered],
 		"acked", n[queue.Acked], "nacked", n[queue.Nacked], "abandoned", n[queue.Abandoned], "dead_lettered",
 		n[queue.DeadLettered])
 }

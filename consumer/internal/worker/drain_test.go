@@ -73,7 +73,7 @@ func TestDrainIsBoundedWhileTheStoreHangs(t *testing.T) {
 }
 
 // A store that ignores its context during a ping does not delay the shutdown.
-func TestDrainIsBoundedWhileTheProbeHangs(t *testing.T) {
+func TestDrainIsBoundedWhileThePingHangs(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		woken := make(chan struct{})
 		h.Store.SetHooks(func(call, _ string, _ store.Record) error {

@@ -64,21 +64,21 @@ func (h *harness) ifShared(shared, exclusive int) int {
 	return exclusive
 }
 
-// wantNacksOnlyAfterHoldTimes checks that nothing was nacked on an exclusive queue. On a shared queue, it checks that
-// each nack had no delay and came only after the message was held for at least its minimum hold time.
-func (h *harness) wantNacksOnlyAfterHoldTimes() {
+// wantNacksOnlyForHandoffs checks that nothing was nacked on an exclusive queue. On a shared queue, it checks that
+// each nack had no delay and came only after the message was kept for at least its minimum handoff timeout.
+func (h *harness) wantNacksOnlyForHandoffs() {
 	h.T.Helper()
 	h.Queue.Mu.Lock()
 	defer h.Queue.Mu.Unlock()
 	for _, e := range h.Queue.Entries {
 		for i, delay := range e.NackDelays {
-			mean, _ := retrypolicy.ReceiveBudget{Used: i + 1, Limit: h.Queue.Describe().MaxReceives}.MaxLocalHoldTime()
+			mean, _ := retrypolicy.ReceiveBudget{Used: i + 1, Limit: h.Queue.Describe().MaxReceives}.HandoffTimeout()
 			left := e.VisibleAt
 			if i+1 < len(e.ReceiveTimes) {
 				left = e.ReceiveTimes[i+1]
 			}
-			if held := left.Sub(e.ReceiveTimes[i]); !h.Queue.Shared || delay > 0 || held < mean/2 {
-				h.T.Errorf("delivery %d of %s was nacked after %v with a delay of %v", i+1, e.Message.ID, held, delay)
+			if kept := left.Sub(e.ReceiveTimes[i]); !h.Queue.Shared || delay > 0 || kept < mean/2 {
+				h.T.Errorf("delivery %d of %s was nacked after %v with a delay of %v", i+1, e.Message.ID, kept, delay)
 			}
 		}
 	}

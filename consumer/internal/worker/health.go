@@ -160,7 +160,7 @@ func (w *Worker) failureStatsLocked(operation string, now time.Time) Stats {
 
 func (w *Worker) deliveryStatsLocked(d *Delivery) Stats {
 	stats := Stats{InFlight: 1}
-	if w.scheduler.IsThrottled(&d.entry) { // Held back by failures or its operation's limit, even if a slot is free.
+	if w.scheduler.IsThrottled(&d.entry) { // Failures or its operation's limit delay it even if a slot is free.
 		stats.Parked = 1
 	}
 	// runState is positive while the handler is running or its outcome is being recorded. Its value is the start time
@@ -230,7 +230,7 @@ func (w *Worker) detectStallLocked(h Health, sourceErr error) error {
 	return nil
 }
 
-// detectDeliveryStallLocked returns an error if the messages that the worker holds are stuck.
+// detectDeliveryStallLocked returns an error if the messages in flight are stuck.
 func (w *Worker) detectDeliveryStallLocked(h Health, progressAt time.Time) error {
 	stalledFor := time.Since(optionaltime.Latest(progressAt, w.stallResetAt))
 	if stalledFor >= w.stallTimeout() && w.expectsAnyProgressLocked() {
@@ -251,7 +251,7 @@ func (w *Worker) detectDeliveryStallLocked(h Health, progressAt time.Time) error
 	return nil
 }
 
-// expectsAnyProgressLocked reports whether any held message should be making progress right now.
+// expectsAnyProgressLocked reports whether any message in flight should be making progress right now.
 func (w *Worker) expectsAnyProgressLocked() bool {
 	// With this many hung handlers, the worker starts nothing until one returns. That must count as a stall.
 	if w.scheduler.CountInState(sched.Hung) >= w.cfg.Workers {
@@ -300,7 +300,7 @@ func (w *Worker) expectsProgressLocked(d *Delivery) bool {
 	switch d.entry.State() {
 	case sched.Blocked: // A delivery behind its lane's head should be nacked, unless it is allowed to keep waiting.
 		return storeUp && !w.canWaitForHeadLocked(d)
-	case sched.Ready: // It should start, unless failures or its operation's limit hold it back.
+	case sched.Ready: // It should start, unless failures or its operation's limit throttle it.
 		return storeUp && !w.scheduler.IsThrottled(&d.entry)
 	case sched.Running, sched.Hung: // The handler may run indefinitely, but other work, such as the claim, may not.
 		return d.runState.Load() == 0

@@ -8,7 +8,7 @@ import (
 // Events counts scheduler events across all workers. A test that reads it must not run in parallel.
 var Events atomic.Int64
 
-// All tests in this package check the scheduler's invariants after each event, unless the worker holds so many messages
+// All tests in this package check the scheduler's invariants after each event, unless the worker has so many messages
 // that the check would be slow.
 func init() { //nolint:gochecknoinits // The external tests have their own TestMain.
 	const maxChecked = 64

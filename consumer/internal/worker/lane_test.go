@@ -248,7 +248,7 @@ func TestGroupOrderIsPreservedWhenHeadIsAbandoned(t *testing.T) {
 			t.Errorf("ran %q, want the head retried before its successor", got)
 		}
 		if e := h.FirstEvent("m-a"); e.Disposition != queue.Abandoned || !errors.Is(e.Err, queue.ErrNotHeld) {
-			t.Errorf("got %+v, want it abandoned because it is no longer held", e)
+			t.Errorf("got %+v, want it abandoned because it was lost", e)
 		}
 		h.WantQueueEmpty()
 	})

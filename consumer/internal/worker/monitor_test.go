@@ -26,7 +26,7 @@ func TestVisibilityIsExtendedForRunningAndWaitingMessages(t *testing.T) {
 		w := r.StartWorker()
 		elapse(9 * time.Minute)
 		if h := w.Health(); h.InFlight != 6 || h.Running != 2 {
-			t.Errorf("health %+v, want 6 held and 2 running", h)
+			t.Errorf("health %+v, want 6 in flight and 2 running", h)
 		}
 		if got := r.Queue.CallCount("extend"); got < 6*9*60/30 || got > 6*9*60/10 {
 			t.Errorf("%d extensions in 9 minutes for 6 messages, want one per message every ten seconds", got)
@@ -110,7 +110,7 @@ func waitForCancel(cause *cancelCause) func(context.Context, *dedupe.Operation, 
 	}
 }
 
-func TestHandlerIsCanceledWhenItsMessageIsNoLongerHeld(t *testing.T) {
+func TestHandlerIsCanceledWhenItsMessageIsLost(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		var cause cancelCause
 		h.Handle = waitForCancel(&cause)
@@ -125,7 +125,7 @@ func TestHandlerIsCanceledWhenItsMessageIsNoLongerHeld(t *testing.T) {
 			t.Errorf("got %+v, want it abandoned", e)
 		}
 		if n := h.Queue.CallCount("ack") + h.Queue.CallCount("nack") + h.Queue.CallCount("dead-letter"); n != 0 {
-			t.Errorf("%d calls for a message that is no longer held, want none", n)
+			t.Errorf("%d calls for a message that was lost, want none", n)
 		}
 		w.Stop()
 	})

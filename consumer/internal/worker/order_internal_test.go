@@ -61,8 +61,8 @@ func TestMessageWithoutIDIsAddedAtEndOfLane(t *testing.T) {
 	}
 }
 
-// A lane has no position for a message whose ack failed or that was last held by another worker. In that case the lane
-// must follow the order in which the source delivers the messages.
+// A lane has no position for a message whose ack failed or that was last received by another worker. In that case the
+// lane must follow the order in which the source delivers the messages.
 func TestMessageWithoutLanePositionIsNotOvertaken(t *testing.T) {
 	t.Parallel()
 	for _, sameResponse := range []bool{true, false} {

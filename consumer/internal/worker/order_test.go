@@ -51,7 +51,7 @@ func (h *harness) failsOnce(
 }
 
 // The head fails while the source is already delivering the next message. That message must wait for the head's retry,
-// even though the worker holds no other message from the group when it arrives.
+// even though the worker has no other message from the group when it arrives.
 func TestMessageInTransitDoesNotOvertakeFailedHead(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Queue.NoGroupBlocking = true
@@ -104,7 +104,7 @@ func TestMessageNackedForArrivingEarlyIsNotOvertaken(t *testing.T) {
 }
 
 // Receive may block for hours, so a call that began before the head was nacked did not necessarily fetch its messages
-// before the nack. If workers assumed that it did, each one that once held the head would nack those messages and raise
+// before the nack. If workers assumed that it did, each one that once had the head would nack those messages and raise
 // their receive counts.
 func TestSuccessorIsNotNackedIfHeadCompletedElsewhere(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
@@ -222,7 +222,7 @@ func TestStoreOutageDoesNotCountAsHeadRunningTime(t *testing.T) {
 		if got := h.IDsInRunOrder(); !slices.Equal(got, []string{"a", "b", "c"}) {
 			t.Errorf("ran %q, want all within 20s", got)
 		}
-		h.wantNacksOnlyAfterHoldTimes()
+		h.wantNacksOnlyForHandoffs()
 		h.WantQueueEmpty()
 	})
 }
@@ -392,7 +392,7 @@ func TestNumberOfMessagesWaitingInLanesIsBounded(t *testing.T) {
 			defer w.Stop()
 			elapse(10 * time.Minute)
 			if h := w.Health(); h.InFlight != most || h.Stalled != nil || r.Queue.CallCount("nack") > 0 {
-				t.Errorf("got %+v and %d nacks, want %d held and no stall or nack", h, r.Queue.CallCount("nack"), most)
+				t.Errorf("got %+v and %d nacks, want %d kept and no stall or nack", h, r.Queue.CallCount("nack"), most)
 			}
 		})
 	}

@@ -87,13 +87,13 @@ func TestOneUnavailableMessageDoesNotBlockOtherRetries(t *testing.T) {
 		if n := len(withPrefix(h.IDsInRunOrder(), "retry")); n <= 40 {
 			t.Errorf("got %d retries in a minute, want over 40", n)
 		}
-		if !h.Queue.Shared { // On a shared queue, requeuing held messages changes the order.
+		if !h.Queue.Shared { // On a shared queue, requeuing waiting messages changes the order.
 			h.WantRuns("retry40", 1)
 		}
 	})
 }
 
-func TestDeclinedProbesDoNotDelayRecovery(t *testing.T) {
+func TestDeclinedTrialsDoNotDelayRecovery(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		o := h.StartProviderOutage(61 * time.Second)
 		h.respondWith("declined", 0, dedupe.Permanent(errPlain))
@@ -117,7 +117,7 @@ func TestStoreFailuresDuringProviderOutageCauseNoExtraDeliveries(t *testing.T) {
 			h.Store.FailAllCalls(nil)
 		}
 		o.WantRecovery(2, h.ifShared(400, 300)) // Each redelivery starts with a few rapid retries.
-		h.wantNacksOnlyAfterHoldTimes()
+		h.wantNacksOnlyForHandoffs()
 	})
 }
 
@@ -149,7 +149,7 @@ func TestOutageDoesNotHideAStuckWorker(t *testing.T) {
 		defer w.Stop()
 		defer close(stuck)
 		if elapse(10 * time.Minute); w.Health().Live() {
-			t.Error("the worker is reported as live even though it cannot probe the provider")
+			t.Error("the worker is reported as live even though it cannot try the provider")
 		}
 	})
 }
@@ -171,7 +171,7 @@ func TestSuccessfulRetriesDoNotIncreasePrefetch(t *testing.T) {
 		w := h.StartWorker()
 		defer w.Stop()
 		if elapse(2500 * time.Millisecond); w.Health().InFlight > 26 {
-			t.Errorf("got %d held messages, want at most 26", w.Health().InFlight)
+			t.Errorf("got %d messages in flight, want at most 26", w.Health().InFlight)
 		}
 	})
 }
@@ -207,7 +207,7 @@ func TestOutageUsesNoAttemptsEvenIfEarlierHandlerSucceeds(t *testing.T) {
 	})
 }
 
-func TestDuplicatesDoNotConsumeOutageProbes(t *testing.T) {
+func TestDuplicatesDoNotConsumeOutageTrials(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.SendMany("done", 5)
 		h.RunWorkerFor(time.Second)
@@ -244,10 +244,10 @@ func TestPausedWorkerReportsNoOutage(t *testing.T) {
 		defer w.Stop()
 		elapse(time.Minute)
 		w.Pause()
-		// On a shared queue, an outage is reported for a minute after the last hold time expires.
+		// On a shared queue, an outage is reported for a minute after the last handoff timeout expires.
 		elapse(time.Duration(h.ifShared(66, 1)) * time.Second)
 		if w.Health().ProviderErr != nil {
-			t.Error("the worker still reports an outage even though it has no message to probe the provider with")
+			t.Error("the worker still reports an outage even though it has no message to try the provider with")
 		}
 	})
 }
@@ -286,7 +286,7 @@ func TestPoisonMessageDoesNotBlockOthersAndIsDeadLetteredAfterADay(t *testing.T)
 			h.WantRuns(fmt.Sprint("k", i), 1)
 		}
 		elapse(23 * time.Hour)
-		h.wantNacksOnlyAfterHoldTimes()
+		h.wantNacksOnlyForHandoffs()
 		elapse(time.Hour)
 		h.WantDeadLetter("m-bad0", deadletter.Exhausted)
 	})
@@ -305,7 +305,7 @@ func TestWorkerStaysPausedWhenOutagesEnd(t *testing.T) {
 		h.Store.FailAllCalls(nil)
 		elapse(5 * time.Minute)
 		if paid, _ := o.PaidAndFailedCounts(); paid != 0 || w.Health().InFlight != 0 {
-			t.Errorf("got %d payments and health %+v while paused, want no payments or held messages", paid, w.Health())
+			t.Errorf("got %d payments and health %+v while paused, want none, and nothing in flight", paid, w.Health())
 		}
 		w.Resume()
 		elapse(time.Second)

@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// During a ten-minute store outage, the worker runs no handlers and stops receiving. A message that it already holds is
+// During a ten-minute store outage, the worker runs no handlers and stops receiving. A message that it already has is
 // therefore redelivered at most once on a shared queue, and never on an exclusive one.
 func TestStoreOutageDoesNotExhaustReceives(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
@@ -34,12 +34,12 @@ func TestStoreOutageDoesNotExhaustReceives(t *testing.T) {
 		if n := r.Queue.CallCount("receive"); n > 3 {
 			t.Errorf("%d calls to Receive during the outage, want at most 3", n)
 		}
-		r.wantNacksOnlyAfterHoldTimes()
+		r.wantNacksOnlyForHandoffs()
 		if h := w.Health(); h.Ready() || !errors.Is(h.StoreErr, errBroken) || h.Running != 0 {
 			t.Errorf("health %+v, want it not ready, with the cause", h)
 		}
 		if n := r.Store.TotalCalls(); n > 400 {
-			t.Errorf("%d calls to the store in ten minutes, want the probes to back off", n)
+			t.Errorf("%d calls to the store in ten minutes, want the pings to back off", n)
 		}
 		r.Store.FailAllCalls(nil)
 		elapse(time.Minute)
@@ -69,7 +69,7 @@ func TestNothingIsReceivedDuringAnOutage(t *testing.T) {
 			t.Errorf("received %d times during the outage, want 0, even with a poll already in flight", n)
 		}
 		if h := w.Health(); h.InFlight != r.ifShared(0, 1) || h.ReceiveErr != nil {
-			t.Errorf("health %+v, want no new message held and no receive error", h)
+			t.Errorf("health %+v, want no new message in flight and no receive error", h)
 		}
 		r.Store.FailAllCalls(nil)
 		elapse(time.Minute)
@@ -80,7 +80,7 @@ func TestNothingIsReceivedDuringAnOutage(t *testing.T) {
 
 // A task whose outcome cannot be written keeps its slot and its message. Health reports the unwritten outcome and the
 // error.
-func TestMessageIsHeldUntilOutcomeCanBeWritten(t *testing.T) {
+func TestMessageIsKeptUntilOutcomeCanBeWritten(t *testing.T) {
 	inBubble(t, func(t *testing.T, r *harness) {
 		r.Handle = func(context.Context, *dedupe.Operation, order) (string, error) {
 			r.Store.FailAllCalls(errBroken)
@@ -165,7 +165,7 @@ func TestUnreadableRecordDoesNotBlockOtherMessages(t *testing.T) {
 		}
 		for i := range 20 {
 			e := h.Queue.EntryByID(fmt.Sprint("m-bad", i))
-			// The first few deliveries are held too briefly to distinguish an unreadable record from a throttled one.
+			// The first few deliveries are kept too briefly to distinguish an unreadable record from a throttled one.
 			noticed := slices.IndexFunc(e.NackDelays, func(d time.Duration) bool { return d >= time.Minute })
 			if e.Deleted || noticed < 0 || noticed > h.ifShared(12, 0) {
 				t.Errorf("message bad%d: deleted %v, nack delays %v, want it kept and requeued",
@@ -197,7 +197,7 @@ func TestThrottledKeyDoesNotExhaustReceives(t *testing.T) {
 		elapse(time.Minute)
 		w.Stop()
 		h.WantRuns("hot", 1)
-		h.wantNacksOnlyAfterHoldTimes()
+		h.wantNacksOnlyForHandoffs()
 		h.wantDeliveries(h.ifShared(5, 1))
 	})
 }
@@ -208,7 +208,7 @@ func TestShutdownDuringStoreOutageLeavesNoMessageHidden(t *testing.T) {
 		h.Queue.Send(message("a", `{"amount":1}`), message("b", `{"amount":1}`))
 		w := h.StartWorker()
 		elapse(5 * time.Minute)
-		h.wantNacksOnlyAfterHoldTimes()
+		h.wantNacksOnlyForHandoffs()
 		if took := w.Stop(); took > 10*time.Second {
 			t.Errorf("shutdown took %v", took)
 		}
@@ -221,7 +221,7 @@ func TestShutdownDuringStoreOutageLeavesNoMessageHidden(t *testing.T) {
 }
 
 // After a long outage, the worker still recovers promptly from a short one.
-func TestProbeBackoffResetsAfterOutage(t *testing.T) {
+func TestPingBackoffResetsAfterOutage(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.Store.FailAllCalls(errBroken)
 		h.Queue.Send(message("a", `{"amount":1}`))
@@ -270,8 +270,8 @@ func TestStorePanicDuringCompletionAbandonsMessage(t *testing.T) {
 	})
 }
 
-// A panic during a store probe is treated as a failed probe.
-func TestStorePanicDuringProbeCountsAsFailedProbe(t *testing.T) {
+// A panic during a store ping is treated as a failed ping.
+func TestStorePanicDuringPingCountsAsFailedPing(t *testing.T) {
 	inBubble(t, func(t *testing.T, h *harness) {
 		h.panicInStore(func(call string) bool { return call == "load" }, errBroken)
 		h.Queue.Send(message("k", `{"amount":1}`))
@@ -307,7 +307,7 @@ func TestReadOnlyStoreCountsAsOneContinuousOutage(t *testing.T) {
 				t.Fatalf("got ready %v and store error %v while writes fail, want an outage", h.Ready(), h.StoreErr)
 			}
 		}
-		r.wantNacksOnlyAfterHoldTimes()
+		r.wantNacksOnlyForHandoffs()
 		if calls := r.Store.TotalCalls(); calls > 8000 {
 			t.Errorf("got %d calls to the store, want the worker to back off", calls)
 		}

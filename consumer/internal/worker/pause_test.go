@@ -23,7 +23,7 @@ func TestPauseStopsReceivingAndLetsHandlersFinish(t *testing.T) {
 		h := w.Health()
 		if h.InFlight != 2 || h.Running != 2 ||
 			!h.PausedSince.Equal(time.Now().Add(-time.Second)) || !h.Ready() || !h.Live() {
-			t.Errorf("health %+v, want a healthy worker that was paused 1s ago and holds only 2 running messages", h)
+			t.Errorf("health %+v, want a healthy worker that was paused 1s ago and has only 2 running messages", h)
 		}
 		if n, waited := r.Queue.CallCount("nack"), r.ifShared(0, 10); n != waited {
 			t.Errorf("%d messages were nacked, want the %d that were waiting", n, waited)
@@ -36,7 +36,7 @@ func TestPauseStopsReceivingAndLetsHandlersFinish(t *testing.T) {
 					"want 2 handlers and no calls", n, r.Queue.CallCount("receive")-asked)
 		}
 		if h := w.Health(); h.InFlight != 0 || !h.Ready() || !h.Live() {
-			t.Errorf("health %+v, want a healthy worker with no held messages", h)
+			t.Errorf("health %+v, want a healthy worker with no messages in flight", h)
 		}
 		w.Resume()
 		w.Resume()
@@ -87,7 +87,7 @@ func TestPauseDuringStoreOutageRequeuesWaitingMessages(t *testing.T) {
 		w.Pause()
 		elapse(time.Second)
 		if h := w.Health(); h.InFlight != 0 || h.Ready() || !h.Live() {
-			t.Errorf("health %+v, want the worker live but not ready, with no held messages", h)
+			t.Errorf("health %+v, want the worker live but not ready, with no messages in flight", h)
 		}
 		w.Resume()
 		r.Store.FailAllCalls(nil)

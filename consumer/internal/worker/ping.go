@@ -29,7 +29,7 @@ func (w *Worker) startPingsLocked() {
 
 // pingStoreUntilUp pings the store after a failed call, until a ping succeeds. While the pings fail, the worker neither
 // receives nor starts messages, because it would be unable to claim their keys. There is no equivalent for the
-// provider, which can be probed only with a real message.
+// provider, which can be tried only with a real message.
 func (w *Worker) pingStoreUntilUp(ctx context.Context) {
 	delays := backoff.Exponential{Base: 100 * time.Millisecond, Max: 15 * time.Second}
 	for w.checkStoreDown(ctx) && backoff.Sleep(ctx, delays.Next()) {

@@ -106,7 +106,7 @@ func (c *chaosTest) run() {
 		}
 		c.randomSleep("weather", 2*time.Minute)
 		if h := p.Health(); h.Stalled != nil || h.Parked > h.InFlight || h.InFlight > 3*p.Config().Workers+10+2000 {
-			c.t.Errorf("the worker is stalled or holds too many messages: %+v", h)
+			c.t.Errorf("the worker is stalled or has too many messages: %+v", h)
 		}
 		if p.Resume(); c.chance("restart", 10) {
 			p.stop()
@@ -142,7 +142,7 @@ func (c *chaosTest) wantRecovery(p *process) {
 		spare = 0
 	}
 	if h.Running != n || h.InFlight != n+spare {
-		c.t.Errorf("got %d running and %d held, want %d and %d", h.Running, h.InFlight, n, n+spare)
+		c.t.Errorf("got %d running and %d in flight, want %d and %d", h.Running, h.InFlight, n, n+spare)
 	}
 }
 
@@ -342,7 +342,7 @@ func (c *chaosTest) Receive(ctx context.Context, limit int) ([]*queue.Message, e
 	return nil, ctx.Err()
 }
 
-// take delivers like a FIFO queue: a hidden message holds back the rest of its group.
+// take delivers like a FIFO queue: a hidden message blocks the rest of its group.
 func (c *chaosTest) take(limit int) (msgs []*queue.Message) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -191,9 +191,9 @@ func TestAckFailureDoesNotCountAsHandlerFailure(t *testing.T) {
 	})
 }
 
-// A worker with default settings holds only a few messages at a time, even if the queue contains 100,000.
+// A worker with default settings has only a few messages at a time, even if the queue contains 100,000.
 // Reported elsewhere: a worker loaded the whole queue. https://github.com/AlexeyBogdan95/SqsPoller/issues/49
-func TestNumberOfHeldMessagesIsBounded(t *testing.T) {
+func TestNumberOfMessagesInFlightIsBounded(t *testing.T) {
 	basetest.SkipIfShort(t)
 	inCostlyBubble(t, func(t *testing.T, r *harness) {
 		body := []byte(`{"amount":1,"pad":"` + strings.Repeat("x", 200<<10) + `"}`) // shared by all messages
@@ -212,12 +212,12 @@ func TestNumberOfHeldMessagesIsBounded(t *testing.T) {
 		runtime.GC()
 		runtime.ReadMemStats(&after)
 		if h := w.Health(); h.InFlight > 26 || h.Running > 16 || h.Running < 10 {
-			t.Errorf("health %+v, want at most 26 held and 16 running", h)
+			t.Errorf("health %+v, want at most 26 in flight and 16 running", h)
 		}
 		w.Stop()
 		most := r.ifShared(16+20, 26) // On a shared queue, up to 20 pending acks do not count against capacity.
 		if r.Queue.MaxInFlight > most || r.MaxConcurrent != 16 {
-			t.Errorf("peaked at %d held and %d running, want %d and 16", r.Queue.MaxInFlight, r.MaxConcurrent, most)
+			t.Errorf("peaks: %d in flight, %d running; want %d and 16", r.Queue.MaxInFlight, r.MaxConcurrent, most)
 		}
 		if n := len(r.IDsInRunOrder()); n < 9*16 {
 			t.Errorf("%d handlers ran in ten seconds, want 16 per second", n)

@@ -12,7 +12,7 @@ import (
 )
 
 // This file keeps a message from expiring while it waits; see [retrypolicy.Retention] for the rules. Every nack passes
-// through FitToRetention, and every message waiting in memory is checked by endHoldIfOldLocked. A message's age can cut
+// through FitToRetention, and every message waiting in memory is checked by endWaitIfOldLocked. A message's age can cut
 // a wait short, but never prevents the message from starting.
 
 func (d *Delivery) retention() retrypolicy.Retention {
@@ -62,9 +62,9 @@ func (d *Delivery) FitToRetention(s queue.Settlement) queue.Settlement {
 	return s
 }
 
-// endHoldIfOldLocked settles a waiting lane head if it is too close to the end of its retention to be held any longer.
+// endWaitIfOldLocked settles a waiting lane head if it is too close to the end of its retention to be kept any longer.
 // Otherwise it arms the timer for when that will be the case.
-func (w *Worker) endHoldIfOldLocked(d *Delivery, now time.Time) {
+func (w *Worker) endWaitIfOldLocked(d *Delivery, now time.Time) {
 	retention, e := d.retention(), &d.entry
 	if retention.IsInFirstHalf(now.Add(monitorInterval)) { // The next tick is soon enough.
 		return
@@ -91,6 +91,6 @@ func (w *Worker) endHoldIfOldLocked(d *Delivery, now time.Time) {
 	shouldRequeue := inOutage && w.visibility > 0 && !e.CountsAsPartial()
 	since := d.lane.headSince
 	if shouldRequeue && w.checkDueOrArmTimerLocked(since.Add(retention.Limit(retention.Period, since)), now) {
-		w.returnAfterHoldLocked(d)
+		w.handOffLocked(d)
 	}
 }

@@ -150,7 +150,7 @@ func TestShutdownAfterLongOutageNacksGroupWithShortDelay(t *testing.T) {
 				}
 				return "", wait(ctx, time.Hour)
 			}
-			// "last" takes the place of "first" among the held messages, so it is checked before its head.
+			// "last" takes the place of "first" among the messages in flight, so it is checked before its head.
 			h.Queue.Send(grouped("g", "first", "head", "last")...)
 			lasts := 2*time.Hour - time.Second
 			if headRuns {

@@ -17,7 +17,7 @@ func (d *Delivery) Wait(wait retrypolicy.Wait) queue.Settlement {
 	case retrypolicy.Parked:
 		d.redeliverAt = time.Now().Add(p.RequeueDelay)
 		return Postpone(p.Delay)
-	case retrypolicy.Held:
+	case retrypolicy.Kept:
 		return Postpone(p.Delay)
 	case retrypolicy.InDeadLetterQueue:
 		return lastDeliveryDeadLetter(0)

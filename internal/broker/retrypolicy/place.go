@@ -16,26 +16,26 @@ type Wait struct {
 	// that time in the worker, unless it would be in the way of other messages.
 	Recheck time.Duration
 
-	// HoldIf says when the message must not use up a receive, even if it is in the way. It then waits in the worker
-	// for Hold.
-	HoldIf HoldCondition
-	Hold   time.Duration
+	// KeepIf says when the message must not use up a receive, even if it is in the way. It then waits in the worker
+	// for KeepFor.
+	KeepIf  KeepCondition
+	KeepFor time.Duration
 }
 
-// A HoldCondition says how few receives a message must have left for the worker to keep it.
-type HoldCondition uint8
+// A KeepCondition says how few receives a message must have left for the worker to keep it.
+type KeepCondition uint8
 
-// The conditions for holding a message. The zero value never holds it.
+// The conditions for keeping a message. The zero value never keeps it.
 const (
-	OnLastReceive HoldCondition = iota + 1
+	OnLastReceive KeepCondition = iota + 1
 	NearLimit
 	Always
 )
 
-// MustStay reports whether the condition of HoldIf is met.
+// MustStay reports whether the condition of KeepIf is met.
 func (w Wait) MustStay(receives ReceiveBudget) bool {
-	return w.HoldIf == Always || w.HoldIf == OnLastReceive && receives.IsLast() ||
-		w.HoldIf == NearLimit && receives.NearLimit()
+	return w.KeepIf == Always || w.KeepIf == OnLastReceive && receives.IsLast() ||
+		w.KeepIf == NearLimit && receives.NearLimit()
 }
 
 // A Situation describes a delivery and the worker that has it.
@@ -56,7 +56,7 @@ type Location uint8
 // The results of [Place].
 const (
 	InQueue           Location = iota // The message is nacked.
-	Held                              // It stays in the worker, and may keep it from receiving other messages.
+	Kept                              // It stays in the worker, which may have to stop receiving.
 	Parked                            // It stays in the worker, which keeps receiving.
 	InDeadLetterQueue                 // It can neither stay nor be delivered again.
 )
@@ -88,7 +88,7 @@ func Place(w Wait, s Situation, jitter Jitter) Placement {
 func placeWithoutRecheck(w Wait, s Situation, jitter Jitter) Placement {
 	switch {
 	case w.MustStay(s.Receives) && !s.InBatch:
-		return Placement{Location: Held, Delay: w.Hold}
+		return Placement{Location: Kept, Delay: w.KeepFor}
 	case s.Receives.IsLast():
 		return Placement{Location: InDeadLetterQueue}
 	}

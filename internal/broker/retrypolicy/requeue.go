@@ -15,7 +15,7 @@ func OutageWait(receives ReceiveBudget, retryAfter, waited time.Duration, alone 
 	receives.Limit = cmp.Or(receives.Limit, smallLimit) // The outage may have kept the source from reading its limit.
 	return Wait{
 		Delay:  max(retryAfter, receives.OutageDelay()),
-		HoldIf: Always, Hold: max(retryAfter, UnavailableDelay(waited, alone)),
+		KeepIf: Always, KeepFor: max(retryAfter, UnavailableDelay(waited, alone)),
 	}
 }
 

@@ -11,7 +11,7 @@ type situation = retrypolicy.Situation
 
 func TestOutageKeepsMessageInWorkerExceptInBatch(t *testing.T) {
 	t.Parallel()
-	const kept, queued = retrypolicy.Held, retrypolicy.InQueue
+	const kept, queued = retrypolicy.Kept, retrypolicy.InQueue
 	batch := func(used, limit int) situation { return situation{Receives: of(used, limit), InBatch: true} }
 	longVisibility := batch(1, 5)
 	longVisibility.Visibility = 10 * minute

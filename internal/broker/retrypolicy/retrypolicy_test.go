@@ -99,7 +99,7 @@ func TestNearLimitCoversLastFourReceives(t *testing.T) {
 	}
 }
 
-func TestHoldTimeGrowsAndLeavesAReserveOfReceives(t *testing.T) {
+func TestHandoffTimeoutGrowsAndLeavesAReserveOfReceives(t *testing.T) {
 	t.Parallel()
 	const stays = 0
 	for r, want := range map[retrypolicy.ReceiveBudget]time.Duration{
@@ -109,7 +109,7 @@ func TestHoldTimeGrowsAndLeavesAReserveOfReceives(t *testing.T) {
 		of(1, 10): 15 * second, of(2, 10): stays,
 		of(1, 8): 15 * second, of(1, 7): stays, of(1, 5): stays, of(1, 1): stays,
 	} {
-		got, ok := r.MaxLocalHoldTime()
+		got, ok := r.HandoffTimeout()
 		if ok != (want != stays) || ok && got.Round(second) != want {
 			t.Errorf("%+v: got %v and %t, want %v", r, got, ok, want)
 		}

@@ -8,12 +8,12 @@ import (
 )
 
 // A worker cannot distinguish an outage from a local problem, such as a broken network route or an outdated API key. On
-// a shared queue such as SQS, it therefore retries a message in memory only for a limited hold time, and then nacks the
-// message so that another worker can try. The rest of the message's lane (its FIFO group, or the duplicates of its key)
-// is nacked with it.
+// a shared queue such as SQS, it therefore retries a message in memory only until its handoff timeout, and then
+// nacks the message so that another worker can try. The rest of the message's lane (its FIFO group, or the duplicates
+// of its key) is nacked with it.
 
 const (
-	// untriedGrace is how long beyond its hold time an untried entry may wait for a probe.
+	// untriedGrace is how long beyond its handoff timeout an untried entry may wait for a trial.
 	untriedGrace = time.Minute
 	// outageStreak is how many unavailable first tries in a row suggest an outage rather than a few bad messages.
 	outageStreak = 8
@@ -23,13 +23,13 @@ const (
 	minRetentionForGrace = time.Hour
 )
 
-// randomHoldTime returns how long this worker may hold e while failures delay it. It returns 0, meaning no limit, if a
-// nack would bring the message too close to the queue's maxReceiveCount.
+// randomHandoffTimeout returns how long this worker may keep e while failures delay it. It returns 0, meaning no limit,
+// if a nack would bring the message too close to the queue's maxReceiveCount.
 //
 // The jitter is deliberately wide. Healthy workers receive only as many messages as they can start, so if many were
 // nacked at once, the failing worker would receive most of them again.
-func (s *Scheduler) randomHoldTime(e *Entry) time.Duration {
-	mean, ok := s.receiveBudget(e).MaxLocalHoldTime()
+func (s *Scheduler) randomHandoffTimeout(e *Entry) time.Duration {
+	mean, ok := s.receiveBudget(e).HandoffTimeout()
 	if !ok {
 		return 0
 	}
@@ -40,53 +40,53 @@ func (s *Scheduler) randomHoldTime(e *Entry) time.Duration {
 	return max(rounded.Sub(e.arrivedAt), mean/2)
 }
 
-// SetMaxReceives updates the scheduler after the queue's maxReceiveCount changes. It clears the hold time of any entry
-// that can no longer afford a nack under the new limit.
+// SetMaxReceives updates the scheduler after the queue's maxReceiveCount changes. It clears the handoff timeout of any
+// entry that can no longer afford a nack under the new limit.
 func (s *Scheduler) SetMaxReceives(limit int) {
 	if limit == s.cfg.MaxReceives {
 		return
 	}
 	s.cfg.MaxReceives = limit
 	for _, e := range s.entries {
-		if _, canRequeue := s.receiveBudget(e).MaxLocalHoldTime(); !canRequeue {
-			e.holdTime = 0
+		if _, canRequeue := s.receiveBudget(e).HandoffTimeout(); !canRequeue {
+			e.handoffTimeout = 0
 		}
 	}
 }
 
-// extendHoldTime keeps the entry on this worker until at least t. It is used to honor a Retry-After, which the next
+// postponeHandoff keeps the entry on this worker until at least t. It is used to honor a Retry-After, which the next
 // worker would not know about.
-func (e *Entry) extendHoldTime(t time.Time) {
-	if e.holdTime > 0 {
-		e.holdTime = max(e.holdTime, t.Sub(e.arrivedAt))
+func (e *Entry) postponeHandoff(t time.Time) {
+	if e.handoffTimeout > 0 {
+		e.handoffTimeout = max(e.handoffTimeout, t.Sub(e.arrivedAt))
 	}
 }
 
-// holdTimeExpired reports whether a waiting entry has been held for too long and should be nacked along with its lane.
+// isDueForHandoff reports whether a waiting entry has been kept for too long and should be nacked along with its lane.
 // It does not schedule a wake-up, because the periodic calls to ProcessDueTimers are precise enough and allow more
 // nacks to be batched.
-func (s *Scheduler) holdTimeExpired(e *Entry, now time.Time) bool {
+func (s *Scheduler) isDueForHandoff(e *Entry, now time.Time) bool {
 	switch {
 	// MaxPartial limits the number of half-done operations, such as payouts with money reserved, but it counts only
-	// those that this worker holds. Nacking one would let the worker start another.
+	// those that this worker has. Nacking one would let the worker start another.
 	case e.partial:
 		return false
 	// There is no sign that this worker is broken: the entry is not throttled by failures, and starts are not suspended
 	// (as they would be if the store were unreachable).
 	case !s.suspended && !e.IsThrottledByFailures():
 		return false
-	case now.Sub(e.arrivedAt) < e.holdTime:
+	case now.Sub(e.arrivedAt) < e.handoffTimeout:
 		return false
-	case !s.suspended && e.getsUntriedGrace() && now.Sub(e.arrivedAt) < e.holdTime+untriedGrace:
+	case !s.suspended && e.getsUntriedGrace() && now.Sub(e.arrivedAt) < e.handoffTimeout+untriedGrace:
 		return false
 	}
-	// Eviction nacks the whole lane, so keep the lane if any of its entries has no hold time, which means that the
-	// entry has too few receives left or that the queue is not shared.
-	return !slices.ContainsFunc(e.lane.entries, func(e *Entry) bool { return e.holdTime == 0 })
+	// Eviction nacks the whole lane, so keep the lane if any of its entries has no handoff timeout, which means that
+	// the entry has too few receives left or that the queue is not shared.
+	return !slices.ContainsFunc(e.lane.entries, func(e *Entry) bool { return e.handoffTimeout == 0 })
 }
 
 // getsUntriedGrace reports whether e may stay for untriedGrace. Another message's Retry-After can pause first tries for
-// longer than the first hold time, and a nack would turn e into a retry, which waits behind all the failing messages.
+// longer than the first handoff timeout, and a nack would make e a retry, which waits behind all the failing messages.
 func (e *Entry) getsUntriedGrace() bool {
 	if e.Retention > 0 && e.Retention < minRetentionForGrace {
 		return false
@@ -104,16 +104,16 @@ func (s *Scheduler) IsThrottled(e *Entry) bool {
 	return e.isWaitingToRun() && (e.IsThrottledByFailures() || e.scope.operation.atTaskLimit())
 }
 
-// IsInOutage reports whether the waiting lane head e is a retry that is held back by ongoing failures. It returns false
+// IsInOutage reports whether the waiting lane head e is a retry that is throttled by ongoing failures. It returns false
 // for an entry that has never been tried, and for one that is only waiting for a slot after the outage has ended.
 func (e *Entry) IsInOutage(now time.Time) bool {
 	if e.state == Delayed {
 		return e.HasHitOutage()
 	}
-	const window = 4 * maxProbeInterval
+	const window = 4 * maxTrialInterval
 	failedAt := optionaltime.Latest(e.scope.firstTries.failedAt, e.scope.retries.failedAt)
-	onlyProbes := e.readyQueue.credit == 0 && now.Sub(failedAt) < window
-	return e.isRetry() && (onlyProbes || e.scope.operation.slowdown.active())
+	onlyTrials := e.readyQueue.credit == 0 && now.Sub(failedAt) < window
+	return e.isRetry() && (onlyTrials || e.scope.operation.slowdown.active())
 }
 
 // IsThrottledByFailures reports whether e is waiting because of its own failure or the failures of other entries. Other

@@ -96,8 +96,8 @@ func TestPrefetchedMessagesAreRequeuedWhenOutcomeWritesFail(t *testing.T) {
 		w := h.StartWorker()
 		defer w.Stop()
 		elapse(2 * time.Minute)
-		if held, nacks := w.Health().InFlight, h.Queue.CallCount("nack"); held != 1 || nacks == 0 {
-			t.Errorf("the worker holds %d messages after %d nacks, want only the one that has run", held, nacks)
+		if kept, nacks := w.Health().InFlight, h.Queue.CallCount("nack"); kept != 1 || nacks == 0 {
+			t.Errorf("the worker has %d messages after %d nacks, want only the one that has run", kept, nacks)
 		}
 		h.Store.FailAllCalls(nil)
 		elapse(time.Minute)
@@ -105,8 +105,8 @@ func TestPrefetchedMessagesAreRequeuedWhenOutcomeWritesFail(t *testing.T) {
 	})
 }
 
-// Each Retry-After delays the next first try by 15 seconds, so most of the messages are still untried when their hold
-// time ends. Keeping them on a queue with a short retention period or a backlog would let other messages expire.
+// Each Retry-After delays the next first try by 15 seconds, so most of the messages are still untried when their
+// handoff is due. Keeping them on a queue with a short retention period or a backlog would let other messages expire.
 func TestUntriedMessagesStayLongerUnlessOthersCouldExpire(t *testing.T) {
 	for c, wantNacks := range map[struct{ retention, age time.Duration }]bool{
 		{59 * time.Minute, 0}: true, {time.Hour, 0}: false, {time.Hour, 2 * time.Minute}: true,
@@ -205,7 +205,7 @@ func TestMessageRedeliveredBeforeNackReturnsIsNotNackedAgain(t *testing.T) {
 				h.Queue.Send(msgs...)
 				defer h.StartWorker().Stop()
 				o.WantRecovery(len(msgs), 150)
-				h.wantNacksOnlyAfterHoldTimes()
+				h.wantNacksOnlyForHandoffs()
 				if nacks := h.Queue.CallCount("nack"); nacks == 0 || !slices.IsSorted(o.Paid) {
 					t.Errorf("paid %q after %d nacks, want the order preserved across requeues", o.Paid, nacks)
 				}
