@@ -176,7 +176,7 @@ func TestTableThrottlingDoesNotConsumeAttempts(t *testing.T) {
 				t.Errorf("k%d: got %d attempts, want 1", i, rec.Retry.Attempt)
 			}
 		}
-		// A repeatedly throttled message is requeued when its hold time, at least 7.5 s, expires.
+		// A repeatedly throttled message is requeued when its handoff timeout, at least 7.5 s, expires.
 		heldTooLong := func(e consumer.Event) bool { return e.Requeued && e.Duration >= 7500*time.Millisecond }
 		if n := len(slices.DeleteFunc(slices.Clone(h.Events), heldTooLong)); n != messages {
 			t.Errorf("%d messages were settled %d times, want once each", messages, n)
