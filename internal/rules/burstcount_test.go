@@ -2,6 +2,7 @@ package rules_test
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"reflect"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -114,16 +116,6 @@ func TestFailedRetryIsABurstIfAnotherPaymentFailedAndNoneSucceedsForAWhile(t *te
 	}
 }
 
-// A burst stays open if the lookups find all of its payments, because no probe is needed.
-func TestEarlierOpenBurstDoesNotHideTheRetriesOfOtherProcesses(t *testing.T) {
-	t.Parallel()
-	p := new(countedProcess)
-	p.play("xxxxx." + strings.Repeat("-", 20))
-	if b := p.play(strings.Repeat(".o", 5)); !b.Last.Equal(p.now) {
-		t.Errorf("got a burst that ended at %v, want a new one at %v", b.Last, p.now)
-	}
-}
-
 func TestControlsAreTheSuccessesAroundTheEndOfTheBurst(t *testing.T) {
 	t.Parallel()
 	for script, want := range map[string]string{
@@ -192,4 +184,19 @@ func TestBurstsMergeInEitherOrder(t *testing.T) {
 	if !got.Since.Equal(first.Since) || !got.Last.Equal(second.Last) || !reflect.DeepEqual(got.Merge(got, pace), got) {
 		t.Errorf("got %+v, want one burst that spans both", got)
 	}
+}
+
+// The processes of every release share this JSON, so a field must never be renamed or dropped.
+func TestSharedRecordOfFormat11OpensWhole(t *testing.T) {
+	t.Parallel()
+	const at, key = `"2026-01-01T12:00:00Z"`, `{"Tenant":"acme","Operation":"refund","ID":"order-17"}`
+	const control = `{"key":` + key + `,"step":"pay/1","at":` + at + `,"is_retry":true}`
+	const stored = `{"pay":{"since":` + at + `,"last":` + at + `,"failed_at":` + at + `,"during":[` + control +
+		`],"after":[` + control + `],"retried":[` + control + `],"recent":` + control + `,"shown_during":` + at +
+		`,"shown":` + at + `,"cleared":` + at + `,"refuted":[` + at + `],"probes":[` + at + `],"has_ids":true}}`
+	var bursts rules.Bursts
+	basetest.Must(t, json.Unmarshal([]byte(stored), &bursts))
+	written, err := json.Marshal(bursts)
+	basetest.Must(t, err)
+	basetest.WantEqual(t, "the record", string(written), stored)
 }

@@ -133,7 +133,7 @@ func TestBurstHoldsADeclineOnlyWhileEvidenceCanCome(t *testing.T) {
 		"another payment is probing":  {burst{Last: minute(10), Probes: []time.Time{minute(139)}}, rules.Doubt},
 		"every probe was declined":    {burst{Last: minute(10), Probes: []time.Time{minute(70)}}, rules.Believe},
 	} {
-		if got, _ := c.burst.Judge(unconfirmedDecline(t), minute(140), pace); got != c.want {
+		if got, _ := withFailedAt(c.burst).Judge(unconfirmedDecline(t), minute(140), pace); got != c.want {
 			t.Errorf("%s: got verdict %d, want %d", name, got, c.want)
 		}
 	}

@@ -20,6 +20,9 @@ func controlAt(n int) []rules.Control {
 	return []rules.Control{{Key: store.Key{ID: fmt.Sprint(n)}, At: minute(n)}}
 }
 
+// withFailedAt completes a burst whose FailedAt was left out. A real one is never before Last.
+func withFailedAt(b rules.Burst) rules.Burst { return b.WithFailedProbe(b.Last, pace) }
+
 // unknownAtNoon returns a record whose first call ended with an unknown outcome at noon.
 func unknownAtNoon(t *testing.T) *store.Record {
 	t.Helper()
@@ -75,7 +78,7 @@ func TestNotFoundCountsOnlyOnceTheSearchHasCaughtUp(t *testing.T) {
 		},
 		"only one of its controls does": {burst{Last: end, Shown: minute(11), During: controlAt(9)}, 71, believe, ""},
 	} {
-		got, controls := c.burst.Judge(unknownAtNoon(t), minute(c.at), pace)
+		got, controls := withFailedAt(c.burst).Judge(unknownAtNoon(t), minute(c.at), pace)
 		var control string
 		if len(controls) > 0 {
 			control = controls[0].Key.ID
