@@ -48,8 +48,7 @@ func (r *operationReconciler) maySearchOnRequest(rec store.Record) bool {
 // After a large outage, such searches would otherwise delay the first lookup of every new unknown outcome.
 func (r *operationReconciler) shouldSkipSearch(rec store.Record, plan recheckPlan) bool {
 	isBehind := !plan.at.IsZero() && time.Since(plan.at) > r.engine.Pace().Minutes(1)
-	_, isWaiting := r.engine.UntilResend(&rec)
-	return isBehind && isWaiting
+	return isBehind && r.engine.Pending(&rec, 0).UntilResend > 0
 }
 
 // holdForSearchLag holds rec until resendAt. token is this reconciler's lease on rec, if any.

@@ -41,7 +41,7 @@ func TestAssumedTenantTravelsWithARedriveAndBlocksADiscard(t *testing.T) {
 			}))
 			l := batch.DeadLetters[0]
 			basetest.WantEqual(t, name+": discard blocked", l.PlanDiscard().Blocked, c.wantBlocked)
-			basetest.Must(t, batch.RedriveOne(t.Context(), l, ann, triage.RedriveOptions{}))
+			basetest.Must(t, redriveOne(t.Context(), batch, l, triage.RedriveOptions{}))
 			basetest.WantEqual(t, name+": redriven for", sent.RedrivenFor, c.assume)
 		})
 	}

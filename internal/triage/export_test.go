@@ -15,3 +15,6 @@ func NewDeadLetterAction(prepare, perform func(context.Context, DeadLetter) erro
 	action.prepare, action.perform = prepare, perform
 	return action
 }
+
+// NewEmptyBatch returns a batch that has no destination to send to.
+func NewEmptyBatch() *DeadLetterBatch { return &DeadLetterBatch{redriver: new(Redriver)} }

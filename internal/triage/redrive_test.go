@@ -14,14 +14,18 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// The CLI and the console filter out these dead letters first, so only this test covers the action's own check. The
-// zero-value batch has no destination to send to.
-func TestRedriveOneRejectsBlockedAndInvalidDeadLetters(t *testing.T) {
+func redriveOne(ctx context.Context, b *triage.DeadLetterBatch, l triage.DeadLetter, opts triage.RedriveOptions) error {
+	stopAtError := func(_ triage.DeadLetter, result error) error { return result }
+	return b.Apply(ctx, b.RedriveAction(ann, opts), []triage.DeadLetter{l}, 0, stopAtError)
+}
+
+// The CLI and the console filter out these dead letters first, so only this test covers the action's own check.
+func TestRedriveRejectsBlockedAndInvalidDeadLetters(t *testing.T) {
 	t.Parallel()
 	for fate, in := range map[triage.PredictedRedriveOutcome]triage.RedriveOptions{
 		triage.RedriveBlocked: {IncludeInvalid: true}, triage.RedriveInvalid: {},
 	} {
-		err := new(triage.DeadLetterBatch).RedriveOne(t.Context(), triage.DeadLetter{Outcome: fate}, ann, in)
+		err := redriveOne(t.Context(), triage.NewEmptyBatch(), triage.DeadLetter{Outcome: fate}, in)
 		if !errors.Is(err, dedupe.ErrNotAllowed) {
 			t.Errorf("outcome %d: got %v, want %v", fate, err, dedupe.ErrNotAllowed)
 		}
@@ -57,7 +61,7 @@ func (b fixture) redrive(reason string, runBy time.Time, meanwhile func()) (sent
 	first := triage.DeadLetterFilter{Routing: triage.OperationRouting{Operations: []string{"job"}}, Limit: 1}
 	batch := must(b.ReceiveDeadLetters(ctx, redriver, first))
 	meanwhile()
-	err = batch.RedriveOne(ctx, batch.DeadLetters[0], ann, triage.RedriveOptions{IncludeInvalid: true, Named: true})
+	err = redriveOne(ctx, batch, batch.DeadLetters[0], triage.RedriveOptions{IncludeInvalid: true, Named: true})
 	return sent, errors.Join(err, batch.Close(ctx))
 }
 

@@ -147,8 +147,8 @@ func (s *refundEnv) redrive() {
 	if len(batch.DeadLetters) != 1 || batch.DeadLetters[0].Record.Key.ID != "r-1" {
 		s.t.Fatalf("got dead letters %+v, want exactly one, for record r-1", batch.DeadLetters)
 	}
-	s.must(batch.RedriveOne(ctx, batch.DeadLetters[0], triage.Actor{Name: "ann", Reason: "fixed"},
-		triage.RedriveOptions{}))
+	redrive := batch.RedriveAction(triage.Actor{Name: "ann", Reason: "fixed"}, triage.RedriveOptions{})
+	s.must(batch.Apply(ctx, redrive, batch.DeadLetters, 0, func(_ triage.DeadLetter, err error) error { return err }))
 	s.must(batch.Close(ctx))
 }
 
