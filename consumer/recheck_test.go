@@ -85,6 +85,41 @@ func TestShutdownOnTheLastReceiveReportsTheUnknownOutcome(t *testing.T) {
 	})
 }
 
+func TestWorkerWhoseResendAlsoFailsLetsAnotherWorkerTry(t *testing.T) {
+	t.Parallel()
+	for _, limit := range []int{3, 5, 100} {
+		withSearchLag(t, limit, func(e *searchLagEnv) {
+			e.cfg.Recovery = e.cfg.Recovery.WithMaxSearchLag(0)
+			e.cfg.Handler = consumer.Call(func(context.Context, string, payment) (string, error) {
+				e.calls.Add(1)
+				return "", errPlain
+			})
+			id := e.send(1, "")
+			_, stop := e.start(e.cfg)
+			defer stop()
+			for e.calls.Load() < 3 {
+				elapse(time.Second)
+			}
+			receives := len(e.source.EntryByID(id).ReceiveTimes)
+			basetest.WantEqual(t, "receives of "+strconv.Itoa(limit)+" at the third call", receives, 2)
+		})
+	}
+}
+
+func TestOldMessageStaysForItsLookupOnItsLastReceiveButNeverExpires(t *testing.T) {
+	t.Parallel()
+	for age, wantDead := range map[time.Duration]int{60 * time.Minute: 0, 89 * time.Minute: 1} {
+		withSearchLag(t, 1, func(e *searchLagEnv) {
+			e.shows.Store(wantDead == 0)
+			e.source.Send(agedMessage("k", age))
+			_, stop := e.start(e.cfg)
+			defer stop()
+			elapse(10 * time.Minute)
+			e.want(1, 0, wantDead)
+		})
+	}
+}
+
 func TestRunAfterALookupGetsAFreshDeliveryContext(t *testing.T) {
 	t.Parallel()
 	withSearchLag(t, 100, func(e *searchLagEnv) {

@@ -53,7 +53,9 @@ func (d *Delivery) situation() retrypolicy.Situation {
 // canParkFor reports whether d can stay for the given time without risking its expiry or delaying other messages. With
 // a retry topic, a nack would let the rest of its group continue.
 func (d *Delivery) canParkFor(delay time.Duration) (ok bool) {
-	if !d.retention().IsInFirstHalf(time.Now().Add(delay)) || d.w.hasRetryTopic() && d.Message.Group != "" {
+	// On its last receive, the alternative is a dead letter, and endWaitIfOldLocked still prevents the expiry.
+	isTooOld := !d.retention().IsInFirstHalf(time.Now().Add(delay)) && !d.ReceiveBudget().IsLast()
+	if isTooOld || d.w.hasRetryTopic() && d.Message.Group != "" {
 		return false
 	}
 	d.w.withLock(func() { ok = d.w.scheduler.CanPark(&d.entry) })
