@@ -144,9 +144,6 @@ func (b *entryBuffer) pendingAndDroppedCounts() (waiting int, dropped int64) {
 func (b *entryBuffer) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.closed {
-		return
-	}
 	b.closed = true
 	close(b.notFull)
 	b.notFull = make(chan struct{})

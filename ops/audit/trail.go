@@ -34,12 +34,15 @@ type Trail struct {
 
 	appended, failures, rejected atomic.Int64
 
-	flushNow      chan struct{} // signaled by Flush to stop waiting for a full batch
-	closing       chan struct{} // closed when Close begins
-	closeTimedOut chan struct{} // closed when Close has timed out
-	done          chan struct{} // closed when the append loop exits
-	closeOnce     sync.Once
-	timeoutOnce   sync.Once
+	flushNow  chan struct{} // signaled by Flush to stop waiting for a full batch
+	closing   chan struct{} // closed when Close begins
+	done      chan struct{} // closed when the append loop exits
+	closeOnce sync.Once
+
+	// appendCtx is canceled when Close stops waiting. Appending must then stop, so that the number of unwritten entries
+	// that Close reports remains accurate.
+	appendCtx     context.Context //nolint:containedctx // It is tied to the trail's lifetime.
+	stopAppending context.CancelFunc
 
 	logged lastLoggedCounts // accessed only by the trail's goroutine
 }
@@ -58,8 +61,9 @@ func newTrail(sink Sink, cfg Config, tuning batchSettings) (*Trail, error) {
 	t := &Trail{
 		sink: sink, cfg: cfg, tuning: tuning.withDefaults(), buffer: newEntryBuffer(rand.Text(), cfg.BufferSize),
 		flushNow: make(chan struct{}, 1),
-		closing:  make(chan struct{}), closeTimedOut: make(chan struct{}), done: make(chan struct{}),
+		closing:  make(chan struct{}), done: make(chan struct{}),
 	}
+	t.appendCtx, t.stopAppending = context.WithCancel(context.Background())
 	go t.runAppendLoop()
 	return t, nil
 }
@@ -120,7 +124,7 @@ func (t *Trail) Flush(ctx context.Context) error {
 		switch {
 		case pending == 0:
 			return nil
-		case ctx.Err() != nil || t.hasCloseTimedOut():
+		case ctx.Err() != nil || t.appendCtx.Err() != nil:
 			return fmt.Errorf("audit: %d entries have not been appended yet", pending)
 		}
 		select {
@@ -150,7 +154,7 @@ func (t *Trail) Close(ctx context.Context) error {
 	case <-t.done:
 	case <-ctx.Done():
 	}
-	t.timeoutOnce.Do(func() { close(t.closeTimedOut) })
+	t.stopAppending()
 	pending := t.Counts().Waiting
 	if pending == 0 {
 		return nil
@@ -209,9 +213,7 @@ const defaultBufferSize = 1024
 
 func (c Config) withDefaults() Config {
 	c.BufferSize = cmp.Or(c.BufferSize, defaultBufferSize)
-	if c.Logger == nil {
-		c.Logger = slog.Default()
-	}
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	return c
 }
 
@@ -287,7 +289,7 @@ func (t *Trail) appendWithRetry(batch []Entry) bool {
 	size := len(batch)
 	retries := 0 // backoff delays since the last successful call
 	for len(batch) > 0 {
-		if t.hasCloseTimedOut() {
+		if t.appendCtx.Err() != nil {
 			return false
 		}
 		part := batch[:min(size, len(batch))]
@@ -309,7 +311,8 @@ func (t *Trail) appendWithRetry(batch []Entry) bool {
 			e := part[0]
 			part[0] = Entry{ID: e.ID, Time: e.Time, Event: EventDropped, Dropped: 1, DroppedSince: e.Time}
 		default: // The error is transient, or the sink rejects even the marker, so treat the sink as down.
-			if !t.sleep(backoff.ExponentialDelay(t.tuning.MinBackoff, t.tuning.MaxBackoff, retries)) {
+			delay := backoff.ExponentialDelay(t.tuning.MinBackoff, t.tuning.MaxBackoff, retries)
+			if !backoff.Sleep(t.appendCtx, delay) {
 				return false
 			}
 			retries++
@@ -318,33 +321,11 @@ func (t *Trail) appendWithRetry(batch []Entry) bool {
 	return true
 }
 
-// hasCloseTimedOut reports whether Close has timed out. If so, appending must stop so that the number of unwritten
-// entries that Close reported remains accurate.
-func (t *Trail) hasCloseTimedOut() bool {
-	select {
-	case <-t.closeTimedOut:
-		return true
-	default:
-		return false
-	}
-}
-
-func (t *Trail) sleep(d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-t.closeTimedOut:
-		return false
-	}
-}
-
 var errSinkGoexit = errors.New("the sink called runtime.Goexit")
 
 // callSink calls the sink in its own goroutine, so that a hang can be reported and runtime.Goexit does no harm.
 func (t *Trail) callSink(entries []Entry) error {
-	ctx, cancel := context.WithTimeout(context.Background(), t.tuning.AppendTimeout)
+	ctx, cancel := context.WithTimeout(t.appendCtx, t.tuning.AppendTimeout)
 	defer cancel()
 	done := make(chan error, 1)
 	go func() {
@@ -357,7 +338,7 @@ func (t *Trail) callSink(entries []Entry) error {
 		}()
 		err = t.sink.Append(ctx, entries)
 	}()
-	appendTimedOut, closeTimedOut := ctx.Done(), t.closeTimedOut
+	appendTimedOut := ctx.Done()
 	ticker := time.NewTicker(logInterval)
 	defer ticker.Stop()
 	for {
@@ -369,9 +350,6 @@ func (t *Trail) callSink(entries []Entry) error {
 			t.logDropsAndFailures(fmt.Errorf("the sink has not responded within %v", t.tuning.AppendTimeout))
 		case <-ticker.C:
 			t.logDropsAndFailures(errors.New("the sink is not responding"))
-		case <-closeTimedOut:
-			closeTimedOut = nil
-			cancel()
 		}
 	}
 }

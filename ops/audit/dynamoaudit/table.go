@@ -1,6 +1,7 @@
 package dynamoaudit
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -72,26 +73,16 @@ var (
 
 // New returns a Table that uses a copy of client. It makes no network calls.
 func New(client *dynamodb.Client, table string, cfg Config) (*Table, error) {
-	var errs []error
-	if client == nil {
-		errs = append(errs, errors.New("the client is nil: create one with dynamodb.NewFromConfig"))
+	var p configcheck.Problems
+	p.AddIf(client == nil, "the client is nil: create one with dynamodb.NewFromConfig")
+	p.AddIf(table == "", "the table name is empty")
+	p.CheckMissingTimeUnit("the Retention", cfg.Retention, time.Hour)
+	p.AddIf(cfg.Retention < 0 && cfg.Retention != KeepForever,
+		"the Retention is %v; it must be positive, 0 for the default, or KeepForever", cfg.Retention)
+	if err := errors.Join(p...); err != nil {
+		return nil, fmt.Errorf("dynamoaudit: cannot create the sink: %w", err)
 	}
-	if table == "" {
-		errs = append(errs, errors.New("the table name is empty"))
-	}
-	if err := configcheck.CheckMissingTimeUnit("the Retention", cfg.Retention, time.Hour); err != nil {
-		errs = append(errs, err)
-	}
-	if cfg.Retention < 0 && cfg.Retention != KeepForever {
-		errs = append(errs, fmt.Errorf("the Retention is %v; it must be positive, 0 for the default, or KeepForever",
-			cfg.Retention))
-	}
-	if len(errs) > 0 {
-		return nil, fmt.Errorf("dynamoaudit: cannot create the sink: %w", errors.Join(errs...))
-	}
-	if cfg.Retention == 0 {
-		cfg.Retention = defaultRetention
-	}
+	cfg.Retention = cmp.Or(cfg.Retention, defaultRetention)
 	clone := dynamodb.New(client.Options(), func(o *dynamodb.Options) {
 		o.HTTPClient = awsclient.NewBufferingHTTPClient(o.HTTPClient)
 	})
