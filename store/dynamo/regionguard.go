@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -63,17 +62,6 @@ func newActiveRegionGuard() *activeRegionGuard {
 // wallNow returns the current time without a monotonic clock reading, because the monotonic clock may stop while a
 // Lambda function is frozen.
 func wallNow() time.Time { return time.Now().Round(0) }
-
-// withRegionGuard calls write if this region is active or the write belongs to an attempt that this process claimed.
-// write returns a record only when it reports a conflict.
-func (s *Store) withRegionGuard(ctx context.Context, write func() (*store.Record, error)) (*store.Record, error) {
-	if !engine.IsOwnerWrite(ctx) {
-		if err := s.checkRegionActive(ctx); err != nil {
-			return nil, err
-		}
-	}
-	return write()
-}
 
 // checkRegionActive returns an error unless the client's region may write.
 func (s *Store) checkRegionActive(ctx context.Context) error {
