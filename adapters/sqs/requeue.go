@@ -2,6 +2,7 @@ package sqs
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
@@ -41,17 +42,15 @@ func (s *Source) requeue(ctx context.Context, ds []*delivery) {
 		}
 	}
 	delay := s.requeueDelay(ds)
-	for len(ds) > 0 {
-		n := min(len(ds), maxBatchEntries)
+	for chunk := range slices.Chunk(ds, maxBatchEntries) {
 		var batch []*delivery
 		var changes []visibilityChange
-		for _, d := range ds[:n] {
+		for _, d := range chunk {
 			if !d.hasVisibilityExpired() && d.lockVisibility(ctx) == nil {
 				batch = append(batch, d)
 				changes = append(changes, visibilityChange{d.handle, wholeSeconds(delay)})
 			}
 		}
-		ds = ds[n:]
 		if len(batch) == 0 {
 			continue
 		}

@@ -44,24 +44,15 @@ func (d *delivery) deadLetterOrigin() string {
 		return ""
 	}
 	name := queueNameOf(d.source.url)
+	settings, _ := d.source.knownSettings()
 	// A message that was returned from this queue's own dead-letter queue is not another queue's.
 	for _, origin := range []string{d.movedFrom(), d.sourceAttribute()} {
 		switch base := path.Base(origin); {
 		case base == name: // Any further origin is left over from an earlier dead-lettering.
 			return ""
-		case origin != "" && base != d.source.cachedDeadLetterQueueName():
+		case origin != "" && base != queueNameOf(settings.deadLetterURL):
 			return origin
 		}
 	}
 	return ""
-}
-
-// cachedDeadLetterQueueName returns the dead-letter queue's name without calling SQS, or "" if none is known.
-func (s *Source) cachedDeadLetterQueueName() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.queueSettings == nil || s.queueSettings.deadLetterURL == "" {
-		return ""
-	}
-	return queueNameOf(s.queueSettings.deadLetterURL)
 }

@@ -128,11 +128,7 @@ func (s *Source) Extend(ctx context.Context, m *queue.Message) error {
 }
 
 func (s *Source) warnMaxVisibility(ctx context.Context, m *queue.Message, d *delivery) {
-	d.mu.Lock()
-	warned := d.warned
-	d.warned = true
-	d.mu.Unlock()
-	if !warned {
+	if !d.warned.Swap(true) {
 		s.cfg.Logger.WarnContext(ctx, "a message has reached the visibility limit of twelve hours; "+
 			"its handler keeps running, and the redelivery waits for the outcome",
 			"queue", queueNameOf(s.url), "message_id", m.ID)
