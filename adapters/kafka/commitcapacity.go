@@ -68,10 +68,8 @@ func (s *Source) checkCommitMetadataCapacity(now time.Time) {
 			continue
 		}
 		s.updateCommitMetadataUsage(p)
-		if len(p.parked) > 0 {
-			for _, offset := range slices.Sorted(maps.Keys(p.parked)) {
-				s.scheduleParkedRecord(p, offset)
-			}
+		for _, offset := range slices.Sorted(maps.Keys(p.parked)) {
+			s.scheduleParkedRecord(p, offset)
 		}
 		if p.metadataUsage >= metadataSoftLimit && now.Sub(p.fullLoggedAt) >= s.stallAfter {
 			p.fullLoggedAt = now
