@@ -25,10 +25,7 @@ func (r *operationReconciler) resendAt(rec store.Record) time.Time {
 	lag := r.maxSearchLag()
 	at := rules.ResendAt(&rec, r.earliestLookupAt(rec), lag)
 	b, _ := r.burstOf(rec)
-	if afterOutage := b.ResendAfterOutage(&rec, lag); afterOutage.After(at) {
-		return afterOutage
-	}
-	return at
+	return optionaltime.Latest(at, b.ResendAfterOutage(&rec, lag))
 }
 
 // nextSearchAt returns the first search after t for a record that is waiting out its MaxSearchLag.
