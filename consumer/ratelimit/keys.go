@@ -3,6 +3,7 @@ package ratelimit
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"sync"
 	"time"
@@ -118,11 +119,7 @@ func (l *tenantLimiter) newTenantBuckets(name string) tenantBuckets {
 
 // evictTenantsLocked frees at least a quarter of the entries, so that not every new tenant causes a scan.
 func (l *tenantLimiter) evictTenantsLocked() {
-	for name, t := range l.tenants {
-		if t.isIdle() {
-			delete(l.tenants, name)
-		}
-	}
+	maps.DeleteFunc(l.tenants, func(_ string, t tenantBuckets) bool { return t.isIdle() })
 	for name := range l.tenants {
 		if len(l.tenants) <= maxTenants*3/4 {
 			return

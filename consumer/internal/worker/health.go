@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -62,9 +63,7 @@ func (s *Stats) add(other Stats) {
 	s.FailingWidely = s.FailingWidely || other.FailingWidely
 	s.SlowedSince = optionaltime.Earliest(s.SlowedSince, other.SlowedSince)
 	s.BlockedSince = optionaltime.Earliest(s.BlockedSince, other.BlockedSince)
-	if s.ProviderErr == nil {
-		s.ProviderErr = other.ProviderErr
-	}
+	s.ProviderErr = cmp.Or(s.ProviderErr, other.ProviderErr)
 }
 
 // addStats adds delta to both the operation's stats and the totals.
