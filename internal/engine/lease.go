@@ -9,6 +9,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/backoff"
 	"github.com/claimonce/claimonce/internal/detachedctx"
+	"github.com/claimonce/claimonce/internal/optionaltime"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/sentinel"
 )
@@ -32,9 +33,7 @@ type leaseDeadline struct {
 func (l *leaseDeadline) extend(start time.Time, d time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if until := start.Add(d); until.After(l.until) {
-		l.until = until
-	}
+	l.until = optionaltime.Latest(l.until, start.Add(d))
 }
 
 func (l *leaseDeadline) markLost() {
