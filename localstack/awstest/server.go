@@ -158,9 +158,7 @@ func (s *Server) Listen(addr string) (*Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("awstest: listen: %w; specify a host and port, for example 127.0.0.1:0", err)
 	}
-	if host == "" {
-		host = "127.0.0.1"
-	}
+	host = cmp.Or(host, "127.0.0.1")
 	l, err := (&net.ListenConfig{}).Listen(context.Background(), "tcp", net.JoinHostPort(host, port))
 	if err != nil {
 		return nil, fmt.Errorf("awstest: listen: %w", err)
@@ -208,9 +206,7 @@ func (t memoryTransport) RoundTrip(r *http.Request) (resp *http.Response, err er
 	}
 	in := r.Clone(r.Context())
 	in.Body = body
-	if in.Host == "" {
-		in.Host = in.URL.Host
-	}
+	in.Host = cmp.Or(in.Host, in.URL.Host)
 	in.RequestURI = in.URL.RequestURI()
 	rec := &responseRecorder{header: http.Header{}, status: http.StatusOK}
 	defer func() {

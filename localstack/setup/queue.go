@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -185,8 +186,5 @@ func diffRedrivePolicy(wantJSON, gotJSON string) []string {
 }
 
 func displayValue(text string) string {
-	if text == "" {
-		return "not set"
-	}
-	return text
+	return cmp.Or(text, "not set")
 }

@@ -2,6 +2,7 @@ package sqsd
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -162,11 +163,7 @@ func (q *queue) cacheReceiveAttempt(p *longPoll, got []*message, now time.Time) 
 	if !q.fifo || id == "" || len(got) == 0 {
 		return
 	}
-	for old, a := range q.attempts {
-		if now.Sub(a.at) >= dedupInterval {
-			delete(q.attempts, old)
-		}
-	}
+	maps.DeleteFunc(q.attempts, func(_ string, a cachedReceiveAttempt) bool { return now.Sub(a.at) >= dedupInterval })
 	a := cachedReceiveAttempt{at: now}
 	for _, m := range got {
 		a.messages = append(a.messages, receiveAttemptMessage{m, m.handle, m.visibleAt})

@@ -298,26 +298,19 @@ func isNumber(s string) bool {
 
 // isValidName reports whether s consists of 1 to limit ASCII letters, digits, underscores and hyphens.
 func isValidName(s string, limit int) bool {
-	for _, r := range s {
-		if (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune("_-", r) {
-			return false
-		}
+	isInvalid := func(r rune) bool {
+		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune("_-", r)
 	}
-	return s != "" && len(s) <= limit
+	return s != "" && len(s) <= limit && !strings.ContainsFunc(s, isInvalid)
 }
 
 // isValidText reports whether s contains only characters that SQS allows: #x9, #xA, #xD, #x20 to #xD7FF, #xE000 to
 // #xFFFD, and #x10000 to #x10FFFF.
 func isValidText(s string) bool {
-	if !utf8.ValidString(s) {
-		return false
+	isInvalid := func(r rune) bool {
+		return r < 0x20 && r != '\t' && r != '\n' && r != '\r' || r == 0xFFFE || r == 0xFFFF
 	}
-	for _, r := range s {
-		if r < 0x20 && r != '\t' && r != '\n' && r != '\r' || r == 0xFFFE || r == 0xFFFF {
-			return false
-		}
-	}
-	return true
+	return utf8.ValidString(s) && !strings.ContainsFunc(s, isInvalid)
 }
 
 func md5Hex(s string) string {

@@ -76,12 +76,7 @@ func parseExponent(s string) (int, bool) {
 }
 
 func allDigits(s string) bool {
-	for i := range len(s) {
-		if s[i] < '0' || s[i] > '9' {
-			return false
-		}
-	}
-	return true
+	return !strings.ContainsFunc(s, func(r rune) bool { return r < '0' || r > '9' })
 }
 
 // newNumber returns the normalized form of 0.digits times 10^exp, or an error if it exceeds DynamoDB's limits.

@@ -1,6 +1,10 @@
 package expr
 
-import "github.com/claimonce/claimonce/localstack/awstest/internal/ddbd/attr"
+import (
+	"slices"
+
+	"github.com/claimonce/claimonce/localstack/awstest/internal/ddbd/attr"
+)
 
 // ParseCondition parses a ConditionExpression or FilterExpression. parameter is the name of the request parameter, for
 // use in error messages.
@@ -292,12 +296,7 @@ func (b Between) Eval(item attr.Item) bool {
 // Eval implements [Condition].
 func (in In) Eval(item attr.Item) bool {
 	x := evalOperand(in.X, item)
-	for _, o := range in.List {
-		if x.Exists() && x.Equal(evalOperand(o, item)) {
-			return true
-		}
-	}
-	return false
+	return x.Exists() && slices.ContainsFunc(in.List, func(o Operand) bool { return x.Equal(evalOperand(o, item)) })
 }
 
 // Eval implements [Condition].
