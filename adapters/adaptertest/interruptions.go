@@ -1,6 +1,7 @@
 package adaptertest
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -91,12 +92,8 @@ func (s *sourceUnderTest) callWithCanceledContext(
 }
 
 func (r *caseRunner) isDeadLettered(m *queue.Message) bool {
-	for _, d := range r.listDeadLetters() {
-		if string(d.Message.Body) == string(m.Body) {
-			return true
-		}
-	}
-	return false
+	isCopy := func(d DeadLetter) bool { return bytes.Equal(d.Message.Body, m.Body) }
+	return slices.ContainsFunc(r.listDeadLetters(), isCopy)
 }
 
 func testCanceledMetadataCalls(t *caseRunner) {

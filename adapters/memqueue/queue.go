@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/optionaltime"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -178,9 +179,7 @@ func (q *Queue) takeVisible(
 			if m.Group != "" {
 				blocked[m.Group] = true
 			}
-			if next.IsZero() || m.visibleAt.Before(next) {
-				next = m.visibleAt
-			}
+			next = optionaltime.Earliest(next, m.visibleAt)
 			continue
 		}
 		if m.Group != "" && blocked[m.Group] {

@@ -211,12 +211,7 @@ func ParseObject(text string) (o OrderedObject, err error) {
 
 // Has reports whether there is a member with this name.
 func (o OrderedObject) Has(name string) bool {
-	for _, m := range o {
-		if m.Name == name {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(o, func(m ObjectMember) bool { return m.Name == name })
 }
 
 // GetUnique returns the value of the named member, or an error if the member is missing or duplicated.

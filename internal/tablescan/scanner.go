@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/optionaltime"
 	"github.com/claimonce/claimonce/internal/safecall"
 	"github.com/claimonce/claimonce/store"
 )
@@ -259,7 +260,5 @@ func (r *scanRun) scheduleRetry(resp pageResponse) error {
 }
 
 func (s *Scanner) pauseFor(d time.Duration) {
-	if until := time.Now().Add(d); until.After(s.pausedUntil) {
-		s.pausedUntil = until
-	}
+	s.pausedUntil = optionaltime.Latest(s.pausedUntil, time.Now().Add(d))
 }

@@ -32,9 +32,7 @@ func (c *statementComparer) coveredPeriod() (from, to time.Time) {
 	if from.IsZero() || to.IsZero() {
 		return time.Time{}, time.Time{}
 	}
-	if to.After(c.now) {
-		to = c.now
-	}
+	to = optionaltime.Earliest(to, c.now)
 	from = from.Add(c.maxClockSkew)
 	to = to.Add(-c.MaxLatency - c.maxClockSkew)
 	if !from.Before(to) {

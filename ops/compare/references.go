@@ -170,8 +170,7 @@ func extractIDTokens(text string) (ids []searchToken) {
 
 // mentionsID reports whether any cell of the line contains id.
 func (l StatementLine) mentionsID(id string) bool {
-	return id != "" && (normalizeID(l.ID) == normalizeID(id) ||
-		slices.Contains(extractIDTokens(l.searchText()), searchTokenOfID(id)))
+	return l.idEquals(id) || id != "" && slices.Contains(extractIDTokens(l.searchText()), searchTokenOfID(id))
 }
 
 func (l StatementLine) searchText() string {

@@ -35,10 +35,8 @@ func (c *statementComparer) noteRetention(rec *store.Record) {
 func (c *statementComparer) retainedFrom() time.Time {
 	from := c.now.Add(-cmp.Or(c.retention.shortestWindow, rules.DefaultWindow))
 	// A long window may have been set recently, so it counts only as far back as a record has survived.
-	if proven := optionaltime.Earliest(c.retention.oldestEnd, c.now.Add(-rules.DefaultWindow)); proven.After(from) {
-		from = proven
-	}
-	return from.Add(c.MaxLatency)
+	proven := optionaltime.Earliest(c.retention.oldestEnd, c.now.Add(-rules.DefaultWindow))
+	return optionaltime.Latest(from, proven).Add(c.MaxLatency)
 }
 
 // reportLinesWithoutRecord reports the lines as discrepancies, unless their records may have expired. Lines have no

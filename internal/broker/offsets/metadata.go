@@ -1,6 +1,7 @@
 package offsets
 
 import (
+	"cmp"
 	"encoding/base64"
 	"encoding/binary"
 	"errors"
@@ -62,9 +63,7 @@ func (t *Tracker) MetadataUsage(limit int) float64 {
 func EncodeMetadata(t *Tracker, delays RecordDelays, topic [16]byte, limit int) string {
 	const quarter = 4
 	text := t.encodeDoneOffsets(topic, limit, min(charsPerDelay*len(delays), limit/quarter))
-	if text == "" {
-		text = versionPrefix
-	}
+	text = cmp.Or(text, versionPrefix)
 	if delaysText := delays.encode(topic, t.base, limit-len(text)-len(delaysSeparator)); delaysText != "" {
 		return text + delaysSeparator + delaysText
 	}
