@@ -123,12 +123,10 @@ func callWithTimeout[R any](t *caseRunner, what string, d time.Duration, call fu
 		defer t.recoverPanic()
 		done <- call()
 	}()
-	timer := time.NewTimer(d)
-	defer timer.Stop()
 	select {
 	case r := <-done:
 		return r
-	case <-timer.C:
+	case <-time.After(d):
 		t.Fatalf("%s did not return within %v", what, d)
 	}
 	panic("unreachable")

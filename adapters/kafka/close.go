@@ -138,12 +138,10 @@ func runWithTimeout(timeout time.Duration, f func()) bool {
 		defer close(done)
 		f()
 	}()
-	t := time.NewTimer(timeout)
-	defer t.Stop()
 	select {
 	case <-done:
 		return true
-	case <-t.C:
+	case <-time.After(timeout):
 		return false
 	}
 }

@@ -217,10 +217,8 @@ func runHookAndSleep(ctx context.Context, c Call, hook func(context.Context, Cal
 		dropConnectionIf(ctx.Err() != nil)
 	}
 	if d > 0 {
-		t := time.NewTimer(d)
-		defer t.Stop()
 		select {
-		case <-t.C:
+		case <-time.After(d):
 		case <-ctx.Done():
 			dropConnectionIf(true)
 		}
