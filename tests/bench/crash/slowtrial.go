@@ -15,7 +15,6 @@ import (
 const (
 	// slowTrialTimeout limits the duration of a slow trial. A trial that times out has no result.
 	slowTrialTimeout = 16 * time.Minute
-	defaultWait      = time.Hour // claimonce's default MaxSearchLag, which extends that limit
 	// startupTime lets both workers start before the messages are sent, so that they share the work.
 	startupTime = 10 * time.Second
 	// resendAfter is long enough for the provider to forget a key, and for a cleanup job to delete a day-old record.
@@ -95,7 +94,7 @@ func (r *slowTrialRun) run(ctx context.Context, phases ...func(context.Context) 
 	defer listener.Close()
 	timeout := slowTrialTimeout
 	if r.Variant == task.LookupAndWait {
-		timeout += defaultWait
+		timeout += task.DefaultWait
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel() // Kill any worker left running after an error, or listener.Close would wait for its requests.

@@ -16,6 +16,9 @@ const (
 	Day            = 5 * time.Minute  // stands in for 24 hours, because trials run in real time
 )
 
+// DefaultWait is claimonce's default MaxSearchLag, which extends the time limits of a run under [LookupAndWait].
+const DefaultWait = time.Hour
+
 // Known reports whether the contender was given any limit.
 func (l Limits) Known() bool { return l != Limits{} }
 
