@@ -65,6 +65,18 @@ func TestFIFOMessagesAreHiddenForAtLeastAMinuteByDefault(t *testing.T) {
 	}
 }
 
+func TestFIFORetriesFollowTheQueuesTimeoutUnlessOneIsConfigured(t *testing.T) {
+	const short = 5 * time.Second
+	for configured, want := range map[time.Duration]time.Duration{0: 30 * time.Second, short: short} {
+		inFIFO(t, func(t *testing.T, h *harness) {
+			s := h.open(adapter.Config{VisibilityTimeout: configured})
+			if got := s.Describe().QueueVisibilityTimeout; got != want {
+				t.Errorf("got %v, want %v", got, want)
+			}
+		})
+	}
+}
+
 func TestAdoptedFIFOMessagesKeepTheQueuesTimeout(t *testing.T) {
 	inFIFO(t, func(t *testing.T, h *harness) {
 		s := h.open(adapter.Config{})

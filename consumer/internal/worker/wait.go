@@ -45,7 +45,7 @@ func (d *Delivery) requeue(cause retrypolicy.Cause) queue.Settlement {
 
 func (d *Delivery) situation() retrypolicy.Situation {
 	return retrypolicy.Situation{
-		Receives: d.ReceiveBudget(), Visibility: d.w.visibility, InBatch: d.w.batchMode,
+		Receives: d.ReceiveBudget(), Visibility: d.w.retryBase, InBatch: d.w.batchMode,
 		SharedQueue: d.w.caps.CompetingConsumers, RetryAfter: time.Until(d.retryAt),
 	}
 }
