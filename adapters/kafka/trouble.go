@@ -54,7 +54,7 @@ func (s *Source) alertOnTrouble(ctx context.Context) {
 		if partitions, err := s.partitionsInTrouble(of); err != nil {
 			s.troubleLoggedAt = time.Now()
 			s.cfg.Logger.ErrorContext(ctx, text+"; see docs/kafka.md#unreachable-brokers",
-				"alert", engine.AlertFailing, "cause", "partition", "partitions", partitions, "err", err)
+				"alert", engine.AlertFailing, "cause", "partition", "partition_names", partitions, "err", err)
 		}
 	}
 }

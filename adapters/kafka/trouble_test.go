@@ -66,7 +66,7 @@ func TestUnreachableLeaderRaisesAnAlertAndLeavesTheWorkerReady(t *testing.T) {
 		time.Sleep(100 * time.Second)
 		basetest.WantEqual(t, "alerts after a short outage", len(alerts()), 0)
 		time.Sleep(time.Minute)
-		if got := alerts(); len(got) != 1 || !strings.Contains(got[0], "partitions=[jobs/1]") {
+		if got := alerts(); len(got) != 1 || !strings.Contains(got[0], "partition_names=[jobs/1]") {
 			t.Errorf("got the alerts %q, want one that names only jobs/1", got)
 		}
 		if p := w.source.Partitions(); p[0].Lag != 0 || p[1].Lag != -1 || p[1].WaitingSince.IsZero() {

@@ -42,7 +42,7 @@ func TestOneOfThreeBrokersIsUnreachable(t *testing.T) {
 	s.awaitCommit(healthy, 1)
 	<-time.After(time.Minute) // The alert takes longer than await allows.
 	s.await("the alert names the partition", func() bool {
-		return strings.Contains(s.log.String(), fmt.Sprintf("cause=partition partitions=[%s/%d]", s.topic, lost))
+		return strings.Contains(s.log.String(), fmt.Sprintf("cause=partition partition_names=[%s/%d]", s.topic, lost))
 	})
 	s.await("only that partition's lag is unknown", func() bool {
 		partitions := source.Partitions()
