@@ -54,11 +54,16 @@ func withSearchLag(t *testing.T, maxReceives int, test func(*searchLagEnv)) {
 // send sends n payments, and returns the last one's ID. If group is not empty, they are ordered.
 func (e *searchLagEnv) send(n int, group string) (id string) {
 	for i := range n {
-		m := workertest.NewMessage(group+strconv.Itoa(i), `{}`)
-		m.Group, m.EnqueuedAt, id = group, time.Now(), m.ID
-		e.source.Send(m)
+		id = e.sendOne(group+strconv.Itoa(i), group)
 	}
 	return id
+}
+
+func (e *searchLagEnv) sendOne(key, group string) (id string) {
+	m := workertest.NewMessage(key, `{}`)
+	m.Group, m.EnqueuedAt = group, time.Now()
+	e.source.Send(m)
+	return m.ID
 }
 
 func (e *searchLagEnv) runFor(d time.Duration) {
@@ -133,38 +138,6 @@ func TestBatchSleepsThroughTheWaitUnlessItHasReceivesToSpare(t *testing.T) {
 			}
 			e.want(2, 0, 0)
 			basetest.WantEqual(t, "receives", len(e.source.EntryByID(id).ReceiveTimes), wantReceives)
-		})
-	}
-}
-
-func TestWaitsInAnOrderedGroupDoNotAddUp(t *testing.T) {
-	t.Parallel()
-	withSearchLag(t, 100, func(e *searchLagEnv) {
-		e.send(3, "g")
-		e.runFor(time.Hour)
-		e.want(1, 3, 0)
-		e.runFor(15 * time.Minute)
-		e.want(6, 0, 0)
-	})
-}
-
-func TestOldMessageWaitsInFullIfItBlocksNobody(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		group           string
-		retryTopicAfter time.Duration
-		wantCalls       int64
-	}{
-		"ordered": {"g", 0, 2}, "unordered": {"", 0, 1}, "with a retry topic": {"g", 30 * time.Second, 1},
-	} {
-		withSearchLag(t, 100, func(e *searchLagEnv) {
-			e.cfg.Source = withCapabilities{e.source, func(caps *queue.Capabilities) {
-				caps.RetryTopicAfter = c.retryTopicAfter
-			}}
-			e.send(1, c.group)
-			elapse(2 * time.Hour)
-			e.runFor(time.Hour)
-			basetest.WantEqual(t, name+": calls", e.calls.Load(), c.wantCalls)
 		})
 	}
 }
@@ -258,22 +231,5 @@ func TestLastReceiveWaitsForItsFirstLookup(t *testing.T) {
 		e.send(1, "")
 		e.runFor(6 * time.Minute)
 		e.want(1, 0, 0)
-	})
-}
-
-func TestOrderedPaymentThatAlwaysFailsWaitsOnlyOnce(t *testing.T) {
-	t.Parallel()
-	withSearchLag(t, 100, func(e *searchLagEnv) {
-		e.cfg.Handler = consumer.Call(func(context.Context, string, payment) (string, error) {
-			e.calls.Add(1)
-			return "", errPlain
-		})
-		e.send(1, "seller")
-		e.runFor(time.Hour)
-		e.want(1, 1, 0)
-		e.runFor(15 * time.Minute)
-		if got := e.calls.Load(); got < 4 {
-			t.Errorf("got %d calls, want at least 4", got)
-		}
 	})
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func TestOnlyAnOrderedMessageCountsItsTimeInTheQueue(t *testing.T) {
+func TestEveryPaymentThatNeedsASearchWaitsInFull(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		edit func(*store.Record)
@@ -18,8 +18,7 @@ func TestOnlyAnOrderedMessageCountsItsTimeInTheQueue(t *testing.T) {
 	}{
 		"unordered":          {func(*store.Record) {}, time.Hour, 63},
 		"no lag":             {func(*store.Record) {}, 0, 3},
-		"ordered":            {func(r *store.Record) { r.Recovery.QueuedFor = 40 * time.Minute }, time.Hour, 23},
-		"ordered, and older": {func(r *store.Record) { r.Recovery.QueuedFor = 2 * time.Hour }, time.Hour, 3},
+		"ordered, and old":   {func(r *store.Record) { r.Recovery.QueuedFor = 2 * time.Hour }, time.Hour, 63},
 		"protected by a key": {func(r *store.Record) { r.Downstream.KeyExpiresAt = minute(600) }, time.Hour, 3},
 	} {
 		rec := unknownAtNoon(t)
@@ -40,6 +39,7 @@ func TestOnlyACompleteOutageProlongsTheWait(t *testing.T) {
 	}{
 		"the first call": {burst: burst{Since: noon, Last: minute(90)}, want: minute(150)},
 		"a later call":   {burst: burst{Since: minute(-90), Last: minute(90)}, want: minute(153)},
+		"ordered":        {burst: burst{Since: noon, Last: minute(90)}, ordered: true, want: minute(150)},
 		"a success after its end": {
 			burst: burst{Since: noon, Last: minute(90), Recent: controlAt(91)[0]}, want: minute(150),
 		},
@@ -47,13 +47,12 @@ func TestOnlyACompleteOutageProlongsTheWait(t *testing.T) {
 			burst: burst{Since: minute(-90), Last: minute(90), During: controlAt(-5)}, want: minute(153),
 		},
 
-		"no burst":               {},
-		"an earlier burst":       {burst: burst{Since: minute(-9), Last: minute(-2)}},
-		"one stalled retry":      {burst: burst{Since: minute(30), Last: minute(30)}},
-		"the search caught up":   {burst: burst{Since: noon, Last: minute(90), Cleared: minute(95)}},
-		"some calls succeed":     {burst: burst{Since: noon, Last: minute(90), During: controlAt(5)}},
-		"another bank succeeds":  {burst: burst{Since: noon, Last: minute(90), Recent: controlAt(80)[0]}},
-		"its group would suffer": {burst: burst{Since: noon, Last: minute(90)}, ordered: true},
+		"no burst":              {},
+		"an earlier burst":      {burst: burst{Since: minute(-9), Last: minute(-2)}},
+		"one stalled retry":     {burst: burst{Since: minute(30), Last: minute(30)}},
+		"the search caught up":  {burst: burst{Since: noon, Last: minute(90), Cleared: minute(95)}},
+		"some calls succeed":    {burst: burst{Since: noon, Last: minute(90), During: controlAt(5)}},
+		"another bank succeeds": {burst: burst{Since: noon, Last: minute(90), Recent: controlAt(80)[0]}},
 	} {
 		rec := unknownAtNoon(t)
 		if c.ordered {

@@ -88,6 +88,9 @@ func (q *Queue) Redrive() {
 		i := slices.IndexFunc(q.Entries, func(e *QueueEntry) bool { return e.Message.ID == d.id })
 		m := q.Entries[i].Message
 		m.ID += "-redriven" // A redriven message gets a new ID, as on SQS and Kafka.
+		if !m.EnqueuedAt.IsZero() {
+			m.EnqueuedAt = time.Now()
+		}
 		again = append(again, m)
 	}
 	q.Mu.Unlock()

@@ -12,9 +12,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 )
@@ -33,7 +35,9 @@ type incident struct {
 	voids            bool
 	// An impatient caller retries every 15 seconds rather than after RetryAfter, and has no reconciler beside it.
 	impatient bool
-	declines  declinePolicy
+	// An ordered payment comes from a worker's message that blocks its group, and has been in its queue for days.
+	ordered  bool
+	declines declinePolicy
 }
 
 // A declinePolicy says which requests the bank declines. The response to a failed call is lost even then.
@@ -47,7 +51,7 @@ const (
 
 // allIncidents returns every incident with up to the given number of failed calls.
 func allIncidents(maxCalls int) (all []incident) {
-	const fates, settings = 6, 16
+	const fates, settings = 6, 32
 	for level := [][]callFate{nil}; len(level[0]) < maxCalls; {
 		var next [][]callFate
 		for _, calls := range level {
@@ -57,7 +61,7 @@ func allIncidents(maxCalls int) (all []incident) {
 		}
 		for _, calls := range next {
 			for n := range settings {
-				all = append(all, incident{calls, n&1 > 0, n&2 > 0, n&4 > 0, n&8 > 0, declinesNothing})
+				all = append(all, incident{calls, n&1 > 0, n&2 > 0, n&4 > 0, n&8 > 0, n&16 > 0, declinesNothing})
 			}
 		}
 		level = next
@@ -94,6 +98,8 @@ type playback struct {
 	records  store.Store
 	recovery dedupe.Recovery
 	others   int
+
+	enqueuedAt time.Time
 
 	mu       sync.Mutex
 	shownAt  map[string]time.Time // by downstream key
@@ -152,12 +158,12 @@ func (p *playback) sendOthers() {
 	}
 }
 
-// deliver calls Do in a new process.
-func (p *playback) deliver() dedupe.Reply[string] {
+// deliver delivers the payment to a new process. It reports whether and when to deliver it again.
+func (p *playback) deliver() (retryAfter time.Duration, retry bool) {
 	process := &mortalStore{Store: p.records}
 	ctx, exit := context.WithCancel(p.t.Context())
 	defer exit()
-	return p.do(ctx, p.client(process), "ours", func(key string) error {
+	call := func(key string) error {
 		fate, err := callFate{pays: true}, error(nil)
 		if len(p.calls) > 0 {
 			fate, p.calls, err = p.calls[0], p.calls[1:], errLost
@@ -176,7 +182,33 @@ func (p *playback) deliver() dedupe.Reply[string] {
 			exit()
 		}
 		return err
+	}
+	if p.ordered {
+		return p.deliverOrdered(ctx, process, call)
+	}
+	reply := p.do(ctx, p.client(process), "ours", call)
+	return reply.RetryAfter, reply.Action == dedupe.ActionRetry
+}
+
+func (p *playback) deliverOrdered(
+	ctx context.Context, process *mortalStore, call func(downstreamKey string) error,
+) (retryAfter time.Duration, retry bool) {
+	source := workertest.NewQueue(time.Minute)
+	m := workertest.NewMessage("ours", "{}")
+	m.Group, m.EnqueuedAt = "seller", p.enqueuedAt
+	source.Send(m)
+	worker, err := consumer.New(consumer.Config{
+		Source: source, Store: process, Operation: "pay", Recovery: p.recovery, Logger: slog.New(slog.DiscardHandler),
+		Dedupe: dedupe.Config{ReconcileGroup: "api"},
+		Handler: consumer.Call(func(_ context.Context, key string, _ struct{}) (string, error) {
+			return "id", call(key)
+		}),
 	})
+	basetest.Must(p.t, err)
+	messages, _, _ := source.TakeVisible(1)
+	_, err = worker.HandleBatch(ctx, messages)
+	basetest.Must(p.t, err)
+	return time.Until(source.EntryByID(m.ID).VisibleAt), source.UnsettledCount() > 0
 }
 
 // An ending is the operation's state once its message has left the queue, and how many times the payment was made.
@@ -190,6 +222,7 @@ func play(t *testing.T, in incident, maxSearchLag time.Duration) (end ending) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		p := &playback{incident: in, t: t, records: memstore.New(), shownAt: map[string]time.Time{}}
+		p.enqueuedAt = time.Now().Add(-60 * time.Hour)
 		p.recovery = reconcile.Lookup(time.Second, p.find).WithMaxSearchLag(maxSearchLag)
 		if in.voids {
 			p.recovery = reconcile.Void(time.Second, p.find).WithMaxSearchLag(maxSearchLag)
@@ -203,14 +236,14 @@ func play(t *testing.T, in incident, maxSearchLag time.Duration) (end ending) {
 			t.Cleanup(func() { basetest.Must(t, <-done) })
 		}
 		for deadline := time.Now().Add(6 * time.Hour); time.Now().Before(deadline); {
-			reply := p.deliver()
-			if reply.Action != dedupe.ActionRetry {
+			retryAfter, retry := p.deliver()
+			if !retry {
 				rec, err := p.records.Load(t.Context(), dedupe.Key{Operation: "pay", ID: "ours"})
 				basetest.Must(t, err)
 				end = ending{rec.State, p.payments}
 				return
 			}
-			time.Sleep(map[bool]time.Duration{false: reply.RetryAfter, true: 15 * time.Second}[in.impatient])
+			time.Sleep(map[bool]time.Duration{false: retryAfter, true: 15 * time.Second}[in.impatient])
 		}
 	})
 	return end
@@ -268,8 +301,12 @@ func TestRealDeclineFailsTheOperationWithoutAnOperator(t *testing.T) {
 			continue
 		}
 		in.declines = declinesAll
-		if got := play(t, in, searchLag); got != (ending{store.StateFailed, 0}) {
-			t.Fatalf("got %+v, want a failure: %+v", got, in)
+		want := ending{store.StateFailed, 0}
+		if in.ordered && !in.voids { // A second wait would block its group, so an operator decides.
+			want.state = store.StateUnknown
+		}
+		if got := play(t, in, searchLag); got != want {
+			t.Fatalf("got %+v, want %+v: %+v", got, want, in)
 		}
 	}
 }
