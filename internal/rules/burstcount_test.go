@@ -29,6 +29,7 @@ type countedProcess struct {
 //	s  the first payment is unknown again z  a success that returns its downstream key
 //	o  a payment of two minutes ago is unknown again
 //	Z  like R, but it returns its downstream key
+//	D  like R, but it is declined         d  a new payment is declined
 //	-  no attempt, but three minutes pass
 func (p *countedProcess) play(script string) rules.Burst {
 	if p.counters == nil {
@@ -47,7 +48,7 @@ func (p *countedProcess) play(script string) rules.Burst {
 		if c == 's' {
 			claimed.Key.ID, c = "1", 'r'
 		}
-		if strings.ContainsRune("rRnUZ", c) {
+		if strings.ContainsRune("rRnUZD", c) {
 			claimed.CreatedAt, claimed.UnknownEffect = noon, store.UnknownEffectOpen
 			claimed.Steps = []store.Step{{Name: "pay/1", State: store.StepUnknown}}
 		}
@@ -65,6 +66,11 @@ func (p *countedProcess) play(script string) rules.Burst {
 			}
 		case 'x', 'r':
 			ended.State, ended.Steps = store.StateUnknown, []store.Step{{Name: "pay/1", State: store.StepUnknown}}
+		case 'D':
+			ended.State, ended.ReasonCode = store.StateUnknown, rules.ReasonDeclineUnconfirmed
+			ended.Steps = []store.Step{{Name: "pay/1", State: store.StepUnknown, DeclineReason: "no funds"}}
+		case 'd':
+			ended.State, ended.Steps = store.StateFailed, []store.Step{{Name: "pay/1", State: store.StepDeclined}}
 		case 'n':
 			ended.State, ended.Steps = store.StateUnknown, []store.Step{{Name: "pay/2", State: store.StepUnknown}}
 		case 'f':
@@ -169,6 +175,25 @@ func TestClearedBurstResumesOnlyIfManyCallsFailAgain(t *testing.T) {
 		p.counters.Of("pay").Learn(b.WithShown(b.Retried[0], pace), pace)
 		if got := p.play(script).IsOpen(); got != want {
 			t.Errorf("%s: got an open burst: %v, want %v", script, got, want)
+		}
+	}
+}
+
+func TestSearchIsBelievedOnceFiveProbesInARowAreDeclined(t *testing.T) {
+	t.Parallel()
+	for script, want := range map[string]rules.Verdict{
+		"xxxxx-DDDD-":   rules.Probe,
+		"xxxxx-DDDDD":   rules.Believe,
+		"fffff-DDDDD":   rules.Believe, // The other step's burst holds the payments.
+		"xxxxx-ddddd-":  rules.Probe,
+		"xxxxx-DDDrDD-": rules.Probe, // The provider has failed again.
+	} {
+		p, rec := new(countedProcess), unknownAtNoon(t)
+		p.play(script)
+		rec.Steps[0].Name = "pay/1"
+		all := p.counters.Bursts()
+		if got, _ := all[all.StepToJudge(rec, pace)].Judge(rec, p.now, pace); got != want {
+			t.Errorf("%s: got verdict %d, want %d", script, got, want)
 		}
 	}
 }
