@@ -68,7 +68,7 @@ func TestDeclineThatCannotBeStoredEndsTheAttempt(t *testing.T) {
 			if err := declineAsStoreFails(ctx, w, op, 40*time.Second); errors.Is(err, dedupe.ErrDeclined) {
 				t.Errorf("got %v, want an error that the handler cannot take for a final decline", err)
 			}
-			_, _ = w.step(ctx, op, "backup")
+			_, _ = w.fallback(ctx, op, "backup")
 			fallbacks++ // AtMostOnce allows a payment outside a step, so the handler must not run again.
 			return "done", nil
 		}

@@ -58,10 +58,10 @@ func TestFailedItemMayHaveAFallback(t *testing.T) {
 	forEachHarness(t, func(_ *testing.T, w *harness) {
 		w.faults["pay/ann"] = []string{"down"}
 		w.finish(func(ctx context.Context, op *dedupe.Operation) (string, error) {
-			if _, err := w.step(ctx, op, "pay/ann"); err == nil {
-				return "", errors.New("the first provider should be down")
+			if _, err := w.firstOf(w.fallback, "pay/ann", "backup/ann")(ctx, op); err != nil {
+				return "", err
 			}
-			return w.steps("backup/ann", "pay/bob")(ctx, op)
+			return w.step(ctx, op, "pay/bob")
 		})
 		w.wantFinal("backup/ann pay/bob", "completed")
 	})

@@ -119,21 +119,21 @@ func TestNotCommittedStepDoesNotMakeOutcomeUnknown(t *testing.T) {
 		end, err error
 		want     store.State
 	}{
-		"then an error":         {"", nil, boom, store.StateRetryable},
-		"then Permanent":        {"", nil, dedupe.Permanent(boom), store.StateFailed},
-		"retry in doubt":        {"charge", boom, errNotNow, store.StateUnknown},
-		"retry not started":     {"charge", errNotNow, boom, store.StateRetryable},
-		"retry completed":       {"charge", nil, nil, store.StateCompleted},
-		"next step in doubt":    {"mail", boom, errNotNow, store.StateUnknown},
-		"next step not started": {"mail", errNotNow, boom, store.StateRetryable},
-		"next step declined":    {"mail", dedupe.Permanent(boom), dedupe.Permanent(boom), store.StateFailed},
+		"then an error":        {"", nil, boom, store.StateRetryable},
+		"then Permanent":       {"", nil, dedupe.Permanent(boom), store.StateFailed},
+		"retry in doubt":       {"charge", boom, errNotNow, store.StateUnknown},
+		"retry not started":    {"charge", errNotNow, boom, store.StateRetryable},
+		"retry completed":      {"charge", nil, nil, store.StateCompleted},
+		"fallback in doubt":    {"mail", boom, errNotNow, store.StateUnknown},
+		"fallback not started": {"mail", errNotNow, boom, store.StateRetryable},
+		"fallback declined":    {"mail", dedupe.Permanent(boom), dedupe.Permanent(boom), store.StateFailed},
 	} {
 		for _, wait := range []time.Duration{0, time.Minute} { // A minute is long enough for lease renewals.
 			bubble(t, byMode["marked"], dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
 				s := inHandler(t, client, func(ctx context.Context, op *dedupe.Operation) error {
 					_, _ = step(ctx, op, "charge", errNotNow)
 					if c.next != "" {
-						_, _ = dedupe.Step(ctx, op, c.next, func(context.Context, string) (string, error) {
+						_, _ = dedupe.Fallback(ctx, op, c.next, func(context.Context, string) (string, error) {
 							time.Sleep(wait)
 							return "id", c.end
 						})
@@ -160,7 +160,12 @@ func TestOperationIsSafeForConcurrentUse(t *testing.T) {
 				wg.Go(func() {
 					for range 30 {
 						turn.Lock()
-						key, _ := step(ctx, op, fmt.Sprintf("step-%d", i), errNotNow)
+						var key string
+						_, _ = dedupe.Fallback(ctx, op, fmt.Sprintf("step-%d", i),
+							func(_ context.Context, downstreamKey string) (string, error) {
+								key = downstreamKey
+								return "", errNotNow
+							})
 						turn.Unlock()
 						if key == "" || op.Key() != dedupetest.Key || op.Attempt() != 1 || op.Fence() == 0 {
 							t.Error("the operation changed while it ran")

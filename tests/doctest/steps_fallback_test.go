@@ -17,7 +17,7 @@ func fallbackWorker(payAtFirstBank, payAtSecondBank stepFunc) consumer.Config {
 	handler := func(ctx context.Context, op *dedupe.Operation, _ Refund) (string, error) {
 		id, err := dedupe.Step(ctx, op, "pay", payAtFirstBank)
 		if err != nil && !errors.Is(err, dedupe.ErrDeclined) {
-			id, err = dedupe.Step(ctx, op, "backup", payAtSecondBank)
+			id, err = dedupe.Fallback(ctx, op, "backup", payAtSecondBank)
 		}
 		return id, err
 	}
