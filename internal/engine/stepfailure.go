@@ -67,7 +67,7 @@ func refusalOf(refused, failed string, failure error) error {
 }
 
 // reportRefusalLocked pages, because the handler may have a fallback that can never run. However, it may just as well
-// collect its steps' errors, which is harmless and looks the same, so a process pages only once for each operation name.
+// collect its steps' errors, which is harmless and looks the same, so a process pages only once per operation name.
 func (op *Operation) reportRefusalLocked(ctx context.Context) {
 	if interceptor, ok := op.engine.store.(TestStepInterceptor); ok {
 		interceptor.StepRefused(op.steps.refusal)
