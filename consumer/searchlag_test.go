@@ -4,11 +4,13 @@ import (
 	"context"
 	"log/slog"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/claimonce/claimonce/consumer"
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
@@ -231,5 +233,58 @@ func TestLastReceiveWaitsForItsFirstLookup(t *testing.T) {
 		e.send(1, "")
 		e.runFor(6 * time.Minute)
 		e.want(1, 0, 0)
+	})
+}
+
+func TestOnePaymentThatKeepsEndingUnknownPagesWithinThreeHours(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		limit      int
+		group      string
+		afterBurst bool
+		quietFor   time.Duration
+	}{
+		"unordered":     {100, "", false, 140 * time.Minute},
+		"few receives":  {3, "", false, 140 * time.Minute},
+		"after a burst": {100, "", true, 140 * time.Minute},
+		"ordered":       {100, "g", false, 80 * time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			withSearchLag(t, c.limit, func(e *searchLagEnv) {
+				e.cfg.Handler = consumer.Call(func(context.Context, string, payment) (string, error) {
+					return "", errPlain
+				})
+				e.cfg.Recovery = reconcile.Lookup(2*time.Minute,
+					func(_ context.Context, q reconcile.Query) (string, bool, error) {
+						return "id", q.OperationKey.ID != "stuck", nil
+					})
+				e.sendOne("stuck", c.group)
+				if c.afterBurst {
+					e.send(5, "")
+				}
+				_, stop := e.start(e.cfg)
+				defer stop()
+				elapse(c.quietFor)
+				wantLines(t, &e.log, "alert=ClaimonceNeedsAttention", 0)
+				elapse(25 * time.Minute)
+				if got := strings.Count(e.log.String(), "alert=ClaimonceNeedsAttention"); got < 5 {
+					t.Errorf("got %d alert lines, want the five that page", got)
+				}
+			})
+		})
+	}
+}
+
+func TestAttemptsThatPaidNothingDoNotMakeAWaitPage(t *testing.T) {
+	t.Parallel()
+	withSearchLag(t, 100, func(e *searchLagEnv) {
+		e.failWhile(func(call int64) error {
+			return map[int64]error{1: dedupe.NotCommitted(errPlain), 2: dedupe.NotCommitted(errPlain), 3: errPlain}[call]
+		})
+		e.send(1, "g")
+		e.runFor(70 * time.Minute)
+		e.want(4, 0, 0)
+		wantLines(t, &e.log, "alert=", 0)
 	})
 }
