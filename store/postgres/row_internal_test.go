@@ -32,6 +32,13 @@ func TestRowsOfAbad6f63RoundTrip(t *testing.T) {
 	})
 }
 
+func TestRowsOf840291c8RoundTrip(t *testing.T) {
+	t.Parallel()
+	wantRowsToRoundTrip(t, "840291c8", map[string]store.AttentionReason{
+		"old-ordered-paid": store.AttentionUnknown, "confirming-unpaid": store.AttentionUnknown,
+	})
+}
+
 // wantRowsToRoundTrip also checks the attention reasons of the given keys, because they are stored as numbers.
 func wantRowsToRoundTrip(t *testing.T, version string, attention map[string]store.AttentionReason) {
 	t.Helper()

@@ -170,7 +170,8 @@ func newDynamo() (*awstest.Server, *dynamodb.Client) {
 	})
 }
 
-func newClient(t *testing.T, items []json.RawMessage, cfg dedupe.Config) *dedupe.Client {
+// newTable returns a store whose table, "records", holds items.
+func newTable(t *testing.T, items []json.RawMessage) (*awstest.Server, store.Store) {
 	t.Helper()
 	server, client := newDynamo()
 	_, err := dynamo.Setup(t.Context(), client, "records")
@@ -178,6 +179,12 @@ func newClient(t *testing.T, items []json.RawMessage, cfg dedupe.Config) *dedupe
 	put(t, server, "records", items)
 	records, err := dynamo.New(client, "records", dynamo.Config{})
 	noError(t, err)
+	return server, records
+}
+
+func newClient(t *testing.T, items []json.RawMessage, cfg dedupe.Config) *dedupe.Client {
+	t.Helper()
+	_, records := newTable(t, items)
 	deduper, err := dedupe.NewClient(records, cfg)
 	noError(t, err)
 	return deduper
@@ -204,10 +211,9 @@ func file(t *testing.T, name string) []byte {
 	return data
 }
 
-func read[T any](t *testing.T, name string) (v T) {
+func read[T any](t *testing.T, name string) T {
 	t.Helper()
-	noError(t, json.Unmarshal(file(t, name), &v))
-	return v
+	return readPinned[T](t, "v0.1/"+name)
 }
 
 func noError(t *testing.T, err error) {
