@@ -62,8 +62,8 @@ func TestStatusCodeDeterminesOutcome(t *testing.T) {
 	}{
 		{nil, []int{200, 201, 204}, paid},
 		{nil, []int{400, 402, 422}, declined},
-		{nil, []int{401, 403, 429}, notStarted},
-		{nil, []int{303, 404, 408, 409, 500, 502, 503, 504}, inDoubt},
+		{nil, []int{401, 429}, notStarted},
+		{nil, []int{303, 403, 404, 408, 409, 500, 502, 503, 504}, inDoubt},
 		{own, []int{402, 404}, declined},
 		{own, []int{429, 503}, notStarted},
 		{own, []int{400, 500}, inDoubt},
@@ -157,7 +157,7 @@ func TestClassifierUsesBodyToDisambiguateStatus(t *testing.T) {
 		want   store.State
 	}{
 		{403, `{"code":"CAPTURE_NOT_ALLOWED"}`, declined},
-		{403, `<html>Forbidden</html>`, notStarted},
+		{403, `<html>Forbidden</html>`, inDoubt},
 		{400, `{"code":"KEY_REUSED"}`, inDoubt},
 		{400, `{"code":"BAD_IBAN"}`, declined},
 		{200, `{"code":"REFUSED"}`, declined},

@@ -18,18 +18,19 @@ import (
 func findNothing(context.Context, reconcile.Query) (string, bool, error) { return "", false, nil }
 
 // A gateway can replace the response to a payment with its own 403, and each retry would then pay again.
-func TestBareRejectionIsInconclusiveIfALookupCanCheckIt(t *testing.T) {
+func TestOnly403IsInconclusiveAndOnlyIfARetryCouldPayAgain(t *testing.T) {
 	t.Parallel()
 	search := reconcile.Step("pay", findNothing)
 	for name, r := range map[string]struct {
-		recovery dedupe.Recovery
-		bare     store.State
+		recovery  dedupe.Recovery
+		forbidden store.State
 	}{
 		"Lookup":              {reconcile.Lookup(time.Minute, search), inDoubt},
 		"Void":                {reconcile.Void(time.Minute, search), inDoubt},
 		"SameKey in a Lookup": {reconcile.Lookup(time.Minute, reconcile.SameKey("pay", time.Hour)), notStarted},
 		"SameKey":             {dedupe.SameKey(time.Hour), notStarted},
-		"AtMostOnce":          {dedupe.AtMostOnce(), notStarted},
+		"AtMostOnce":          {dedupe.AtMostOnce(), inDoubt},
+		"AtLeastOnce":         {dedupe.AtLeastOnce(), notStarted},
 	} {
 		for _, c := range []struct {
 			status     int
@@ -37,10 +38,10 @@ func TestBareRejectionIsInconclusiveIfALookupCanCheckIt(t *testing.T) {
 			classifier provider.Classifier
 			want       store.State
 		}{
-			{401, "", nil, r.bare},
-			{403, "", nil, r.bare},
-			{403, "2", always(nil), r.bare},
-			{429, "", nil, r.bare},
+			{401, "", nil, notStarted},
+			{403, "", nil, r.forbidden},
+			{403, "2", always(nil), r.forbidden},
+			{429, "", nil, notStarted},
 			{429, "2", nil, notStarted},
 			{429, "0", nil, notStarted},
 			{403, "", always(dedupe.Unavailable), notStarted},
@@ -53,8 +54,9 @@ func TestBareRejectionIsInconclusiveIfALookupCanCheckIt(t *testing.T) {
 				})
 				return err
 			})
-			if got.State != c.want {
-				t.Errorf("%s, %d with Retry-After %q: got %v, want %v", name, c.status, c.retryAfter, got.State, c.want)
+			if got.State != c.want || got.Unavailable != (c.want == notStarted) {
+				t.Errorf("%s, %d with Retry-After %q: got %v and unavailable %t, want %v",
+					name, c.status, c.retryAfter, got.State, got.Unavailable, c.want)
 			}
 			if c.want == inDoubt && !strings.Contains(got.HandlerErr.Error(), "classifier") {
 				t.Errorf("%s, %d: got %v, want advice to use a classifier", name, c.status, got.HandlerErr)

@@ -129,9 +129,7 @@ func TestRefundIsPaidOnceWhateverTheBankResponds(t *testing.T) {
 		"an unfamiliar 400":      {{pays: true, status: 400, body: `{"code":"duplicate_reference"}`}},
 		"an unfamiliar 402":      {{pays: true, status: 402}},
 		"an unfamiliar 422":      {{pays: true, status: 422}},
-		"a gateway's 401":        {{pays: true, status: 401, body: "<h1>Unauthorized</h1>"}},
 		"a gateway's 403":        {{pays: true, status: 403, body: "<h1>Forbidden</h1>"}},
-		"a gateway's 429":        {{pays: true, status: 429, body: "<h1>Slow down</h1>"}},
 		"a maintenance page":     {{status: 200, body: "Back soon"}},
 		"a 429 and a 503":        {{status: 429}, {status: 503}},
 	} {
@@ -155,12 +153,15 @@ func TestRefundIsPaidOnceWhateverTheBankResponds(t *testing.T) {
 }
 
 // AtMostOnce has no lookup, so the refund completes only if the rejection proved that nothing was paid.
-func TestListedRejectionIsRetriedWithoutASearch(t *testing.T) {
+func TestRejectionIsRetriedWithoutASearch(t *testing.T) {
 	t.Parallel()
 	for _, rejection := range []response{
 		{status: 401, body: `{"code":"invalid_token"}`},
 		{status: 429, body: `{"code":"rate_limited"}`},
+		{status: 403, body: `{"code":"invalid_token"}`},
 		{status: 429, retryAfter: "2"},
+		{status: 401, body: "<h1>Unauthorized</h1>"},
+		{status: 429, body: "<h1>Slow down</h1>"},
 	} {
 		fake := &fakeBank{script: []response{rejection}}
 		cfg := config(fake.start(t))

@@ -27,7 +27,8 @@
 //
 // If an attempt may have been executed and no later attempt reveals the outcome, or if the client follows a redirect
 // that changes the method, scheme or host (such as a 303 after a POST), the Transport returns an [UnknownError].
-// Otherwise it returns the last response, regardless of its status.
+// Otherwise it returns the last response, regardless of its status. Keep the key after a 403 too, because a firewall
+// can send one in place of the response to a payment.
 //
 // Requests without a key are not retried. The Transport never generates a key, because a generated key would not
 // survive a restart.
