@@ -190,7 +190,7 @@ func (c *Console) parsePageTemplates() (*template.Template, error) {
 		"sentence": capitalize, "completed": triage.CompletedSteps,
 		"state": planStateBadge, "step": stepBadge, "item": c.rowIDOf, "link": operationURL, "verb": actionLabel,
 		"since": time.Since, "until": time.Until, "took": formatElapsed, "spelled": humanizeCode,
-		"parts":   splitKeyForLineWrap,
+		"parts": splitKeyForLineWrap, "unhyphenated": triage.WithoutHyphens,
 		"visible": escapeInvisible, "reason": engine.RedactDecodeError, "held": c.client.DescribeHold,
 		"seconds": func(d time.Duration) int { return int(d.Seconds()) },
 	}).ParseFS(embeddedFiles, "pages/*.html")
