@@ -149,6 +149,22 @@ func TestNotCommittedAppliesOnlyToServerGeneratedGRPCCodes(t *testing.T) {
 	}
 }
 
+// The client makes up these rejections from a 403, which a firewall can send after the payment.
+func TestNotCommittedIsIgnoredForAnRPCRejectionFromAFirewall(t *testing.T) {
+	t.Parallel()
+	for name, err := range map[string]error{
+		"gRPC": statusError{"PermissionDenied", "rpc error: code = PermissionDenied desc = " +
+			"unexpected HTTP status code received from server: 403 (Forbidden)"},
+		"Twirp": errors.New("twirp error permission_denied: Error from intermediary with HTTP status code 403"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			fail := func(context.Context) error { return dedupe.NotCommitted(err) }
+			wantStatusAndCalls(t, fail, consumertest.Unknown, 1)
+		})
+	}
+}
+
 func TestNotCommittedAppliesToErrorsThatOnlyLookAmbiguous(t *testing.T) {
 	t.Parallel()
 	for name, err := range map[string]error{

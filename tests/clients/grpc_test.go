@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"sync/atomic"
 	"testing"
 
@@ -118,6 +119,29 @@ func TestOnlyGRPCRejectionCodesCanFailPermanently(t *testing.T) {
 		if got := guarded(t, func(ctx context.Context) error { return dedupe.Permanent(pay(ctx)) }); got != want {
 			t.Errorf("%v: got %v, want %v", code, got, want)
 		}
+	}
+}
+
+// grpc-go reports a firewall's 403 as PermissionDenied, although the bank behind the firewall may have paid.
+func TestFirewalls403LeavesAGRPCCallUnknown(t *testing.T) {
+	t.Parallel()
+	firewall := httptest.NewUnstartedServer(status(http.StatusForbidden))
+	firewall.Config.Protocols = new(http.Protocols)
+	firewall.Config.Protocols.SetUnencryptedHTTP2(true)
+	firewall.Start()
+	t.Cleanup(firewall.Close)
+	client, err := grpc.NewClient(firewall.Listener.Addr().String(),
+		grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = client.Close() })
+	got := guarded(t, func(ctx context.Context) error {
+		err = client.Invoke(ctx, "/Bank/Pay", &emptypb.Empty{}, &emptypb.Empty{})
+		return dedupe.Unavailable(err)
+	})
+	if got != unknown || grpcstatus.Code(err) != codes.PermissionDenied {
+		t.Errorf("got %v after %v, want %v after PermissionDenied", got, err, unknown)
 	}
 }
 
