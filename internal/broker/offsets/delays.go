@@ -38,8 +38,13 @@ func (ds RecordDelays) DueAt(offset int64, earliest time.Time) time.Time {
 // latest of their due times: retrying late only delays a message, but retrying early would use up its attempts too
 // fast.
 func (ds RecordDelays) encode(topic [16]byte, base int64, limit int) string {
-	ds = slices.SortedFunc(slices.Values(ds), func(a, b delayedRange) int { return cmp.Compare(a.first, b.first) })
+	const minCharsPerGroup = 4 // three bytes in base64
+	ds = slices.Clone(ds)
+	slices.SortFunc(ds, func(a, b delayedRange) int { return cmp.Compare(a.first, b.first) })
 	for groupSize := 1; groupSize < 2*len(ds); groupSize *= 2 {
+		if len(ds)/groupSize*minCharsPerGroup > limit {
+			continue
+		}
 		var body []byte
 		var prev delayedRange
 		for group := range slices.Chunk(ds, groupSize) {

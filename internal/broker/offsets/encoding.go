@@ -40,13 +40,17 @@ func (rs rangeSet) encodedSizeBits(base int64) (size int) {
 // trimToFit returns as many ranges as fit into maxBits bits.
 // It prefers long ones, because they save the most redeliveries.
 func (rs rangeSet) trimToFit(base int64, maxBits int) rangeSet {
-	if rs.encodedSizeBits(base) <= maxBits {
+	if len(rs) == 0 || rs.encodedSizeBits(base) <= maxBits {
 		return rs
 	}
 	longerFirst := func(a, b doneRange) int {
 		return cmp.Or(cmp.Compare(b.length(), a.length()), cmp.Compare(a.from, b.from))
 	}
-	ranked := slices.SortedFunc(slices.Values(rs), longerFirst)
+	ranked := slices.Clone(rs)
+	slices.SortFunc(ranked, longerFirst)
+	// A range takes at least two bits. Drop those that cannot fit, so that the search below doesn't keep visiting them.
+	ranked = ranked[:min(len(ranked), max(maxBits/2, 1))]
+	rs = rs.filter(func(r doneRange) bool { return longerFirst(r, ranked[len(ranked)-1]) <= 0 })
 	upTo := func(rank int) rangeSet {
 		return rs.filter(func(r doneRange) bool { return longerFirst(r, ranked[rank]) <= 0 })
 	}

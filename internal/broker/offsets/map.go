@@ -82,7 +82,21 @@ func (rs rangeSet) add(r doneRange) rangeSet {
 	for ; end < len(rs) && rs[end].from <= r.to; end++ {
 		r = r.merge(rs[end])
 	}
-	return slices.Replace(rs, first, end, r)
+	if first == end {
+		return slices.Insert(rs, first, r)
+	}
+	rs[first] = r
+	return rs.cut(first+1, end)
+}
+
+// cut deletes the ranges rs[i:j] in place, by moving whichever side is shorter. A backlog finishes from its beginning,
+// so always moving the later ranges would take quadratic time.
+func (rs rangeSet) cut(i, j int) rangeSet {
+	if i == j || i >= len(rs)-j {
+		return slices.Delete(rs, i, j)
+	}
+	copy(rs[j-i:j], rs[:i])
+	return rs[j-i:]
 }
 
 // remove removes the offsets in [from, to) in place.
@@ -97,7 +111,7 @@ func (rs rangeSet) remove(from, to int64) rangeSet {
 	}
 	left := rs[first].slice(rs[first].from, from)
 	right := rs[end-1].slice(to, rs[end-1].to)
-	return slices.Delete(rs, first, end).add(left).add(right)
+	return rs.cut(first, end).add(left).add(right)
 }
 
 // filter returns a copy with only the ranges that keep accepts.
