@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"errors"
-	"maps"
 	"slices"
 	"time"
 )
@@ -68,7 +67,14 @@ func (s *Source) checkCommitMetadataCapacity(now time.Time) {
 			continue
 		}
 		s.updateCommitMetadataUsage(p)
-		for _, offset := range slices.Sorted(maps.Keys(p.parked)) {
+		var fitting []int64 // Usually few of the parked records fit, so sorting all of them would waste time.
+		for offset, r := range p.parked {
+			if !r.mayOverflowCommitMetadata() {
+				fitting = append(fitting, offset)
+			}
+		}
+		slices.Sort(fitting)
+		for _, offset := range fitting {
 			s.scheduleParkedRecord(p, offset)
 		}
 		if p.metadataUsage >= metadataSoftLimit && now.Sub(p.fullLoggedAt) >= s.stallAfter {

@@ -65,6 +65,10 @@ func groupScenarios() map[string]func(*testing.T, *fixture) {
 		"the default reconcile group includes the cluster":   reconcileGroupIncludesCluster,
 		"a timestamp in microseconds is checked for its age": oldTimestampInMicrosecondsIsRejected,
 		"another topic's dead letter never runs":             otherTopicsDeadLetterNeverRuns,
+		"a refusal names a timestamp in the future":          refusalNamesFutureTimestamp,
+		"a blocked key delays no other key":                  blockedKeyDelaysNoOtherKey,
+		"retries run after a rollback that keeps the topic":  retriesRunAfterRollbackThatKeepsTheTopic,
+		"a creation time keeps a rewind from paying again":   creationTimeKeepsRewindFromPayingAgain,
 	}
 }
 
@@ -102,6 +106,15 @@ func newGroupIsRefusedUntilItHasOffsets(t *testing.T, x *fixture) {
 	x.start()
 	x.await("the new record has run", time.Minute, func() bool { return x.committed()[0] == 2 })
 	x.wantRanOnce(1)
+}
+
+func refusalNamesFutureTimestamp(t *testing.T, x *fixture) {
+	x.produceDated("due", time.Now().Add(2*time.Hour))
+	err := x.checkWorker(dedupe.AtMostOnce())
+	if !errors.Is(err, queue.ErrMisconfigured) || !strings.Contains(err.Error(), "in the future") ||
+		strings.Contains(err.Error(), "hour old") {
+		t.Errorf("got %v, want ErrMisconfigured because of a timestamp in the future", err)
+	}
 }
 
 func newGroupStartsOnRecentBacklog(t *testing.T, x *fixture) {

@@ -54,6 +54,22 @@ func oldTimestampInMicrosecondsIsRejected(t *testing.T, x *fixture) {
 	basetest.WantEqual(t, "the reason", header(dead[0], deadletter.AttributeReason), deadletter.OlderThanWindow)
 }
 
+// Both records were resent six days ago, and the keys of their first copies have expired since.
+func creationTimeKeepsRewindFromPayingAgain(t *testing.T, x *fixture) {
+	dated, undated := job("a", "dated", 0), job("b", "undated", 0)
+	dated.Timestamp, undated.Timestamp = time.Now().AddDate(0, 0, -6), time.Now().AddDate(0, 0, -6)
+	dated.Headers = append(dated.Headers, kgo.RecordHeader{
+		Key: queue.DefaultCreatedAtAttribute, Value: []byte(time.Now().AddDate(0, 0, -30).Format(time.RFC3339)),
+	})
+	x.produce(dated, undated)
+	x.startGroupAtBeginning(1)
+	x.start()
+	x.await("the records are settled", time.Minute, func() bool { return x.committed()[0] == 2 })
+	basetest.WantEqual(t, "runs with a creation time", x.ran()["dated"], 0)
+	basetest.WantEqual(t, "runs without one", x.ran()["undated"], 1)
+	basetest.WantEqual(t, "the reason", header(x.dead()[0], deadletter.AttributeReason), deadletter.OlderThanWindow)
+}
+
 func TestRecordDatedAfterTheYear9999IsRedriven(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

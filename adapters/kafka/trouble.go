@@ -8,9 +8,10 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 )
 
-// The client retries an unreachable leader forever without reporting an error, and a failed commit stops nothing. The
-// source therefore raises its own alert for both. It leaves the worker ready, because the other partitions still need
-// it and an unready worker would stall a deploy.
+// The client retries an unreachable leader forever without reporting an error, and a failed commit stops nothing. A
+// worker whose memory is full of waiting records merely looks idle. The source therefore raises its own alert for all
+// three. It leaves the worker ready, because the other partitions still need it and an unready worker would stall a
+// deploy.
 
 const (
 	// troubleAlertAfter outlasts the restart of a broker and the election of a leader.
@@ -19,7 +20,7 @@ const (
 	troubleAlertInterval = time.Minute
 )
 
-// A trouble is an unbroken series of failed requests for one partition. Its zero value means that there is none.
+// A trouble is an unbroken series of failures for one partition. Its zero value means that there is none.
 type trouble struct {
 	since time.Time
 	err   error // the latest failure
@@ -43,17 +44,22 @@ func (s *Source) alertOnTrouble(ctx context.Context) {
 	if time.Since(s.troubleLoggedAt) < troubleAlertInterval {
 		return
 	}
-	for text, of := range map[string]func(*assignedPartition) *trouble{
-		"partitions cannot be read, because their leader does not answer": func(p *assignedPartition) *trouble {
-			return &p.leaderTrouble
-		},
-		"offsets cannot be committed, so a restart would reread their records": func(p *assignedPartition) *trouble {
-			return &p.commitTrouble
-		},
-	} {
-		if partitions, err := s.partitionsInTrouble(of); err != nil {
+	for _, kind := range []struct {
+		text, section string
+		of            func(*assignedPartition) *trouble
+	}{{
+		"partitions cannot be read, because their leader does not answer", "unreachable-brokers",
+		func(p *assignedPartition) *trouble { return &p.leaderTrouble },
+	}, {
+		"offsets cannot be committed, so a restart would reread their records", "unreachable-brokers",
+		func(p *assignedPartition) *trouble { return &p.commitTrouble },
+	}, {
+		"fetching has stopped, so records with other keys are delayed too", "memory",
+		func(p *assignedPartition) *trouble { return &p.memoryTrouble },
+	}} {
+		if partitions, err := s.partitionsInTrouble(kind.of); err != nil {
 			s.troubleLoggedAt = time.Now()
-			s.cfg.Logger.ErrorContext(ctx, text+"; see docs/kafka.md#unreachable-brokers",
+			s.cfg.Logger.ErrorContext(ctx, kind.text+"; see docs/kafka.md#"+kind.section,
 				"alert", engine.AlertFailing, "cause", "partition", "partition_names", partitions, "err", err)
 		}
 	}
