@@ -16,6 +16,7 @@ import (
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/groupstart"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
 // An oldTopic is the topic "refunds", whose first two partitions have three old records each. The third is empty.
@@ -124,6 +125,65 @@ func TestStartGroupCopiesAllOffsetsOrNone(t *testing.T) {
 		o.wantText(command, "also has offsets for refunds.retry", "never run: 5")
 		o.wantOffsets("[2old 3old 0]")
 	})
+}
+
+func TestStartGroupRefusesToCopyAnOffsetBeyondTheEnd(t *testing.T) {
+	withOldTopic(t, func(t *testing.T, o oldTopic) {
+		o.commit("old", "refunds", 3, 4)
+		wantTexts(t, o.exec(o.command+" --copy-from old --yes", exitRejected), "4 for refunds/1, which ends at 3")
+		o.wantOffsets("[]")
+	})
+}
+
+func TestStartGroupRefusesToCopyUntilTheRetriesHaveRun(t *testing.T) {
+	for _, retryTopic := range []string{"", " --topic refunds.retry"} {
+		withOldTopic(t, func(t *testing.T, o oldTopic) {
+			command := o.command + retryTopic + " --copy-from old --yes"
+			o.produce("refunds.retry", 0) // Another program's record must not hide the retries.
+			for range 2 {
+				retry := &kgo.Record{Topic: "refunds.retry", Partition: 1, Headers: []kgo.RecordHeader{
+					{Key: deadletter.AttributeGroup, Value: []byte("old")},
+					{Key: deadletter.AttributeDueAt, Value: []byte("2026-01-31T12:00:00.000Z")},
+				}}
+				basetest.Must(t, o.client.ProduceSync(t.Context(), retry).FirstErr())
+			}
+			o.commit("old", "refunds", 1, 1)
+			o.commit("old", "refunds.retry", 0, 1)
+			wantTexts(t, o.exec(command, exitRejected), "a lag of 2 in its retry topic refunds.retry")
+			o.wantOffsets("[]")
+			o.commit("old", "refunds.retry", 1, 2)
+			o.exec(command, 0)
+		})
+	}
+}
+
+func TestStartGroupCopiesDespiteABacklogInAnotherTopic(t *testing.T) {
+	withOldTopic(t, func(t *testing.T, o oldTopic) {
+		o.produce("refunds.dead", 0)
+		o.commit("old", "refunds", 1, 1)
+		o.commit("old", "refunds.dead", 0)
+		o.wantText(o.command+" --copy-from old", "also has offsets for refunds.dead")
+		o.cluster.Fault(kfake.Fault{
+			Keys: []kmsg.Key{kmsg.Fetch}, Topic: "refunds.dead", Err: kerr.TopicAuthorizationFailed, Count: -1,
+		})
+		o.wantText(o.command+" --copy-from old --yes", "also has offsets for refunds.dead")
+	})
+}
+
+func TestStartGroupRefusesAGroupThatNeitherProtocolDescribes(t *testing.T) {
+	for _, notFound := range []kmsg.DescribeGroupsResponseGroup{
+		{Group: "old", ErrorCode: kerr.GroupIDNotFound.Code}, {Group: "old", State: "Dead"},
+	} {
+		withOldTopic(t, func(t *testing.T, o oldTopic) {
+			o.commit("old", "refunds", 1, 1)
+			o.cluster.ControlKey(kmsg.DescribeGroups.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+				groups := []kmsg.DescribeGroupsResponseGroup{notFound}
+				return &kmsg.DescribeGroupsResponse{Version: req.GetVersion(), Groups: groups}, nil, true
+			})
+			wantTexts(t, o.exec(o.command+" --copy-from old --yes", exitRejected), "may still be active")
+			o.wantOffsets("[]")
+		})
+	}
 }
 
 func TestStartGroupRefusesAnActiveGroup(t *testing.T) {
