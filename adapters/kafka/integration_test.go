@@ -78,13 +78,11 @@ func (s *server) newConfig(t *testing.T, partitions int32, options []kgo.Opt) so
 		DeadLetter: "dead-" + id, Retry: "retry-" + id,
 		Options: append(append([]kgo.Opt{}, s.options...), options...),
 	}}
-	for _, topic := range []string{cfg.Topic, cfg.DeadLetter, cfg.Retry} {
-		n := partitions
-		if topic != cfg.Topic {
-			n = 1
-		}
-		newPartitionedTopic(t, s.admin, topic, n, nil)
-	}
+	// Since Kafka 4.0, a topic rejects timestamps more than an hour ahead by default (KIP-1030).
+	anyTimestamp := map[string]*string{"message.timestamp.after.max.ms": new("9223372036854775807")}
+	newPartitionedTopic(t, s.admin, cfg.Topic, partitions, anyTimestamp)
+	newTopic(t, s.admin, cfg.DeadLetter, nil)
+	newTopic(t, s.admin, cfg.Retry, nil)
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	r := kmsg.NewIncrementalAlterConfigsRequestResource()
 	r.ResourceType, r.ResourceName = kmsg.ConfigResourceTypeGroupConfig, cfg.Group
@@ -157,7 +155,6 @@ func TestServerAcceptsLargeOffsetMap(t *testing.T) {
 	t.Parallel()
 	x, _ := serverFixture(t, 1, protocols()["classic"])
 	x.cfg.Workers = 64
-	x.kafka.MaxRecords = 20_000
 	end := make(chan struct{})
 	x.handle = func(ctx context.Context, op *dedupe.Operation, _ *queue.Message) error {
 		if id := op.Key().ID; strings.HasSuffix(id, "-0") {

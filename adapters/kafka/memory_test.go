@@ -49,13 +49,20 @@ func (x *fixture) openSource() *kafka.Source {
 	return s
 }
 
+func receiveNext(t *testing.T, s *kafka.Source) *queue.Message {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	msgs, err := s.Receive(ctx, 1)
+	basetest.Must(t, err)
+	return msgs[0]
+}
+
 // nackNext nacks the next n messages, and returns how many of them moved to the Retry topic.
 func nackNext(t *testing.T, s *kafka.Source, n int, delay time.Duration) (moved int) {
 	t.Helper()
 	for range n {
-		msgs, err := s.Receive(t.Context(), 1)
-		basetest.Must(t, err)
-		hasMoved, err := s.Settle(t.Context(), msgs[0],
+		hasMoved, err := s.Settle(t.Context(), receiveNext(t, s),
 			queue.Settlement{Disposition: queue.Nacked, Delay: delay, Backoff: true})
 		basetest.Must(t, err)
 		if hasMoved {
@@ -75,9 +82,7 @@ func TestDueRetryDoesNotWaitForAWholeBacklog(t *testing.T) {
 		nackNext(t, s, 1, time.Second)
 		time.Sleep(time.Minute)
 		for ahead := range backlog { // Nothing is acked, so only receiving can make the source fetch the rest.
-			msgs, err := s.Receive(t.Context(), 1)
-			basetest.Must(t, err)
-			if msgs[0].ReceiveCount == 2 && ahead > most {
+			if receiveNext(t, s).ReceiveCount == 2 && ahead > most {
 				t.Errorf("the retry waited for %d records, want at most %d", ahead, most)
 			}
 		}
