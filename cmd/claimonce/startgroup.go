@@ -31,12 +31,10 @@ it commits them. It needs no table and writes no audit entry. Choose one of thes
   --at beginning     No other consumer has done this work. Every record in the topic runs.
   --at end           None of the records that are now in the topic may run.
 
-Stop the consumers of both groups first. start-group never moves an existing offset, and exits with 3 if:
-
-  - Either group is active, or is not a consumer group.
-  - The new group has already started on one of the topics.
-  - The old group lacks an offset for a partition that has records, or has one beyond the partition's end.
-  - The old group has retries left in its retry topic, which the new group would never run.
+Stop the consumers of both groups first. start-group exits with 3 if either group may be active, or if
+the new group has already started on one of the topics. It never moves an existing offset. It also exits
+with 3 if the old group has retries left in its retry topic, lacks an offset for a partition that has
+records, or has an offset beyond a partition's end.
 
 Use the worker's Kafka credentials, because committing needs READ on the group and on each topic.
 --copy-from also needs DESCRIBE on the old group. See docs/kafka.md#start-a-new-group.`,

@@ -9,7 +9,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/consumer"
@@ -99,7 +101,9 @@ func TestActiveStreamsGroupIsNotCopied(t *testing.T) {
 			{SubtopologyID: "0", SourceTopics: []string{s.topic}},
 		},
 	}
-	joined, err := join.RequestWith(t.Context(), s.newClient())
+	versions := kversion.Stable() // By default, the client doesn't send this request.
+	versions.SetMaxKeyVersion(join.Key(), 0)
+	joined, err := join.RequestWith(t.Context(), s.newClient(kgo.MaxVersions(versions)).Broker(1))
 	basetest.Must(t, err)
 	basetest.Must(t, kerr.ErrorForCode(joined.ErrorCode))
 	s.run("worker", command, exitIncomplete, "may still be active")
