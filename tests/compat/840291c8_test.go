@@ -63,7 +63,7 @@ func TestItemsOf840291c8OpenWhole(t *testing.T) {
 func TestWaitsOf840291c8FinishWithOnePayment(t *testing.T) {
 	t.Parallel()
 	resumeEachWay(t, "payouts.json", func(t *testing.T, p *pinnedPayouts, resume resumer) {
-		p.lagsUntil = p.StoppedAt.Add(15 * time.Minute) // The shortest stored wait has 18 minutes left.
+		p.lagsUntil = p.StoppedAt.Add(50 * time.Minute) // An old ordered message stored a wait with 18 minutes left.
 		resume(p, t, p.lookup("pay", "book"), p.payAndBook)
 		p.wantOutcomes(t, map[string]string{
 			"waiting-paid": paidOnce, "waiting-unpaid": paidOnce, "found-late": paidOnce, "resent": paidOnce,
