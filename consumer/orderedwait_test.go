@@ -48,7 +48,7 @@ func TestOrderedRecordDoesNotShortenAnOlderReconcilersWait(t *testing.T) {
 		e.send(1, "g")
 		elapse(2 * time.Hour)
 		e.runFor(time.Minute)
-		rec, err := e.records.Load(t.Context(), dedupe.Key{Operation: refundKey.Operation, ID: "g0"})
+		rec, err := e.records.Load(e.t.Context(), dedupe.Key{Operation: refundKey.Operation, ID: "g0"})
 		basetest.Must(t, err)
 		basetest.WantEqual(t, "ordered", rules.IsOrdered(&rec), true)
 		basetest.WantEqual(t, "QueuedFor", rec.Recovery.QueuedFor, time.Millisecond)
