@@ -3,7 +3,9 @@ package consumer
 import (
 	"time"
 
+	"github.com/claimonce/claimonce/internal/optionaltime"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/store"
 )
 
 // An ordered message waits out MaxSearchLag like any other, but it blocks its group meanwhile, so the waits of a group
@@ -12,6 +14,16 @@ import (
 // blocksGroup reports whether later messages would have to wait while this one's outcome is unknown.
 func (t *deliveryTask) blocksGroup() bool {
 	return t.Message.Group != "" && !t.route.cfg.DeadLetterUnknownInGroup && !t.HasRetryTopic()
+}
+
+// resentFor returns the time from the first request of rec's step that may have paid, or from a later redrive, to the
+// last attempt. It returns 0 without a dead-letter queue, because the message would then block its group anyway.
+func (t *deliveryTask) resentFor(rec *store.Record) time.Duration {
+	step, ok := rec.InterruptedStep()
+	if !ok || !t.HasDeadLetterQueue() {
+		return 0
+	}
+	return rec.Lease.ClaimedAt.Sub(optionaltime.Latest(step.StartedAt, t.Message.EnqueuedAt))
 }
 
 // isGroupBehind reports whether the message is waiting for the search, although it is more than two waits old already.
@@ -30,5 +42,5 @@ func (p policy) isGroupBehind(f facts) bool {
 // because an outage uses up attempts too, and a long MaxSearchLag takes hours.
 func (f facts) hasBlockedGroupTooLong() bool {
 	const minAttempts, minAge = 3, 6 * time.Hour
-	return f.blocksGroup && rules.IsHeld(f.record) && f.record.Retry.Attempt >= minAttempts && f.ageAtClaim >= minAge
+	return f.blocksGroup && rules.IsHeld(f.record) && f.record.Retry.Attempt >= minAttempts && f.resentFor >= minAge
 }

@@ -135,6 +135,13 @@ func TestOrderedPaymentIsNotDeadLetteredForItsAttemptsOrItsAgeAlone(t *testing.T
 		e.runFor(8 * time.Hour)
 		e.want(6, 0, 0)
 	})
+	withSearchLag(t, 100, func(e *searchLagEnv) { // Hours of refusals precede its only unknown outcome.
+		noFunds := dedupe.RetryAfter(dedupe.NotCommitted(errPlain), 3*time.Hour)
+		e.failWhile(func(call int64) error { return map[int64]error{1: noFunds, 2: noFunds, 3: noFunds, 4: errPlain}[call] })
+		e.send(1, "g")
+		e.runFor(12 * time.Hour)
+		e.want(5, 0, 0)
+	})
 	withSearchLag(t, 100, func(e *searchLagEnv) {
 		e.failWhile(func(call int64) error { return map[bool]error{true: errPlain}[call <= 2] })
 		e.cfg.Recovery = e.cfg.Recovery.WithMaxSearchLag(7 * time.Hour)

@@ -56,15 +56,15 @@ func TestStepCannotFollowAFailedStep(t *testing.T) {
 	}
 }
 
-func TestFallbackReplacesAFailedOrDeclinedStepWhateverItsName(t *testing.T) {
+func TestFallbackReplacesAFailedOrDeclinedStep(t *testing.T) {
 	t.Parallel()
 	for _, fault := range []string{"down", "new key", "decline"} {
 		forEachHarness(t, func(t *testing.T, w *harness) {
-			w.faults["pay/first"], w.faults["pay/second"] = []string{fault}, []string{fault}
+			w.faults["pay"], w.faults["pay/b"] = []string{fault}, []string{fault}
 			w.faults["debit"] = []string{"down"} // The retry must not return to the first two.
-			w.finish(w.thenDebit(w.firstOf(w.fallback, "pay/first", "pay/second", "backup")))
-			w.wantRequests("pay/first pay/second backup debit debit")
-			w.wantFinal("backup debit", "completed")
+			w.finish(w.thenDebit(w.firstOf(w.fallback, "pay", "pay/b", "backup/b")))
+			w.wantRequests("pay pay/b backup/b debit debit")
+			w.wantFinal("backup/b debit", "completed")
 			if strings.Contains(w.log.String(), "alert=") {
 				t.Errorf("got the log %q, want no alert", w.log.String())
 			}
@@ -140,6 +140,18 @@ func TestNextItemsFallbackDoesNotReplaceAFailedItem(t *testing.T) {
 	})
 }
 
+func TestFallbackCannotReplaceAnotherItemsStep(t *testing.T) {
+	t.Parallel()
+	forEachHarness(t, func(t *testing.T, w *harness) {
+		w.faults["pay/bob"] = []string{"down"}
+		_, err := w.deliver(w.firstOf(w.fallback, "pay/bob", "backup/cy"))
+		if err == nil || !strings.Contains(err.Error(), "must end with /bob") {
+			t.Errorf("got %v, want a refusal that names the item", err)
+		}
+		w.wantRequests("pay/bob")
+	})
+}
+
 func TestRefusedStepIsNotForgottenIfTheFailedStepIsRepeated(t *testing.T) {
 	t.Parallel()
 	forEachHarness(t, func(_ *testing.T, w *harness) {
@@ -175,12 +187,12 @@ func TestIgnoringASkippedStepDoesNotComplete(t *testing.T) {
 // A record does not say whether its fallback was begun by Fallback or, in an earlier release, by Step.
 func TestStepFinishesAFallbackThatAnEarlierAttemptBegan(t *testing.T) {
 	t.Parallel()
-	for step, fault := range map[string]string{"backup": "timeout", "debit": "down"} {
+	for step, fault := range map[string]string{"backup/b": "timeout", "debit": "down"} {
 		forEachHarness(t, func(t *testing.T, w *harness) {
-			w.faults = map[string][]string{"pay/first": {"down"}, "pay/second": {"down"}, step: {fault}}
-			_, _ = w.deliver(w.thenDebit(w.firstOf(w.fallback, "pay/first", "pay/second", "backup")))
-			w.finish(w.thenDebit(w.firstOf(w.step, "pay/first", "pay/second", "backup")))
-			w.wantFinal("backup debit", "completed")
+			w.faults = map[string][]string{"pay": {"down"}, "pay/b": {"down"}, step: {fault}}
+			_, _ = w.deliver(w.thenDebit(w.firstOf(w.fallback, "pay", "pay/b", "backup/b")))
+			w.finish(w.thenDebit(w.firstOf(w.step, "pay", "pay/b", "backup/b")))
+			w.wantFinal("backup/b debit", "completed")
 			if strings.Contains(w.log.String(), "step_refused") {
 				t.Errorf("got the log %q, want no refusal", w.log.String())
 			}

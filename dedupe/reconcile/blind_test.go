@@ -153,6 +153,9 @@ func TestLostRequestIsResentOnTimeUnlessTheLookupIsShownToBeBlind(t *testing.T) 
 		"all payments but one were reversed": {before: 3, search: func(id string, _ time.Duration) (bool, error) {
 			return id == "other-3", nil
 		}},
+		"the first three payments were reversed": {before: 10, search: func(id string, _ time.Duration) (bool, error) {
+			return id > "other-3" || id == "other-10", nil
+		}},
 		"the search lags as long as it may": {isBusy: true, before: 600,
 			search: func(_ string, age time.Duration) (bool, error) { return age >= 62*time.Minute, nil }},
 		"the search fails for other payments": {before: 30,
@@ -170,6 +173,16 @@ func TestLostRequestIsResentOnTimeUnlessTheLookupIsShownToBeBlind(t *testing.T) 
 			})
 		})
 	}
+}
+
+func TestRecoveryOfOneCallIsNotTestedOnAnothersPayments(t *testing.T) {
+	t.Parallel()
+	withSampledService(t, func(s *sampledService) {
+		s.payOthers(5)
+		s.recovery = reconcile.Lookup(2*time.Minute, s.find) // It may search only one customer's account.
+		s.retry("lost", 65*time.Minute, false)
+		s.want("lost", 1, false)
+	})
 }
 
 func TestSamplesCoverALongStatedLag(t *testing.T) {

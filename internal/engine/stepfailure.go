@@ -42,20 +42,30 @@ func (s *stepTracker) fallbackMisuseReason(name string, isFallback bool) string 
 // handler could repeat the failed step and complete without the refused one.
 func (op *Operation) checkFailedStepLocked(ctx context.Context, name string, isFallback bool) error {
 	s := &op.steps
-	if s.refusal == nil && s.failure != nil && !isFallback && !slices.Contains(s.failed, name) {
-		s.refusal = refusalOf(name, s.failed[len(s.failed)-1], s.failure)
-		op.reportRefusalLocked(ctx)
+	if s.refusal != nil || s.failure == nil || slices.Contains(s.failed, name) {
+		return s.refusal
 	}
+	failed := s.failed[len(s.failed)-1]
+	switch item := loopItemID(failed); {
+	case !isFallback:
+		s.refusal = refusalOf(name, failed, s.failure, "change its dedupe.Step to dedupe.Fallback")
+	// A loop that continues after an error may reach the next item's fallback without calling that item's first step.
+	case item != "" && item != loopItemID(name) && failed != op.key.Operation:
+		s.refusal = refusalOf(name, failed, s.failure, "note that its name must end with /"+item)
+	default:
+		return nil
+	}
+	op.reportRefusalLocked(ctx)
 	return s.refusal
 }
 
 // refusalOf returns the error for a step that cannot follow a failed one. It does not wrap the failure, or the handler
 // would blame the refused step for it. It keeps what decides the timing of the retry, because the handler may return
 // only this error.
-func refusalOf(refused, failed string, failure error) error {
+func refusalOf(refused, failed string, failure error, remedy string) error {
 	err := NotCommitted(fmt.Errorf("dedupe: the step %[1]s cannot run because %[2]s has failed; "+
-		"return the first error or, only if %[1]s replaces %[2]s, change its dedupe.Step to dedupe.Fallback; "+
-		"see docs/steps.md#fall-back-to-a-second-provider", refused, failed))
+		"return the first error or, only if %[1]s replaces %[2]s, %[3]s; "+
+		"see docs/steps.md#fall-back-to-a-second-provider", refused, failed, remedy))
 	delay, unavailable := RetryDelayOf(failure)
 	if unavailable {
 		err = Unavailable(err)
