@@ -117,10 +117,7 @@ func (a *app) attentionReason(rec store.Record) string {
 	if cause == triage.CauseRetrying || cause == triage.CauseLeaseExpired || cause == triage.CausePartial {
 		reason = "" // The stored reason is about an earlier attempt.
 	}
-	if cause == triage.CauseHeld {
-		reason = a.client.DescribeHold(rec)
-	}
-	return sanitizeAndTruncate(reason, width)
+	return sanitizeAndTruncate(cmp.Or(a.client.DescribeWait(rec), reason), width)
 }
 
 // withCompletedSteps appends the completed steps, if any, to the state of an operation that has not completed.

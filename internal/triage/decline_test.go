@@ -40,7 +40,7 @@ func TestWaitOfADeclineShowsItsDeadlineAndPromisesNoResend(t *testing.T) {
 		advice, deadline := b.Advise(rec), rec.Reconcile.Until.Format(time.RFC3339)
 		history := triage.DescribeHistory(rec.History)
 		for what, text := range map[string]string{
-			"advice": fmt.Sprint(advice.Text), "summary": b.DescribeHold(rec), "history": history[len(history)-1].Text,
+			"advice": fmt.Sprint(advice.Text), "summary": b.DescribeWait(rec), "history": history[len(history)-1].Text,
 		} {
 			text = strings.Replace(text, "nothing will be resent", "", 1)
 			if !strings.Contains(text, deadline) || !strings.Contains(text, "decline") ||
@@ -54,8 +54,8 @@ func TestWaitOfADeclineShowsItsDeadlineAndPromisesNoResend(t *testing.T) {
 			t.Errorf("got %q, want a record that waits for its lookup", text)
 		}
 		got := b.StatusText(rec)
-		if got != "unknown, confirming a decline" || advice.Cause.NeedsAttention() || !triage.ResendAt(rec).IsZero() {
-			t.Errorf("got %q, cause %d and a resend at %v, want only a wait", got, advice.Cause, triage.ResendAt(rec))
+		if got != "unknown, confirming a decline" || advice.Cause.NeedsAttention() || !advice.NextAttemptAt.IsZero() {
+			t.Errorf("got %q, cause %d and a resend at %v, want only a wait", got, advice.Cause, advice.NextAttemptAt)
 		}
 		plan := must(b.PlanDecision(rec, triage.Decision{Action: triage.ActionAllowRetry, By: ann}))
 		if !strings.Contains(plan.Warning, "1h0m0s") {

@@ -52,9 +52,9 @@ func describeHistoryEntry(e store.HistoryEntry) string {
 	default:
 		tookEffect += " in " + attempt
 	}
-	declineWaits := "a lookup did not find " + subject + ", but the search may lag, so its decline had to wait"
-	if !e.Until.IsZero() {
-		declineWaits += " until " + formatTime(e.Until)
+	mayLag, hadToWait := "a lookup did not find "+subject+", but the search may lag, so its ", " had to wait"
+	if !e.Until.IsZero() { // An older worker drops the time when it rewrites the record.
+		hadToWait += " until " + formatTime(e.Until)
 	}
 	operator := "the operator " + e.Operator
 	return cmp.Or(map[string]string{
@@ -72,11 +72,10 @@ func describeHistoryEntry(e store.HistoryEntry) string {
 		rules.HistoryNotFound:     "a lookup did not find " + subject + ", so it could run again",
 		rules.HistoryLookupFailed: "the previous lookup gave no answer; the worker's log has the cause",
 		rules.HistoryHeld:         "the retry was held, because other calls had failed too and the search may lag",
-		rules.HistorySearchMayLag: "a lookup did not find " + subject + ", but the search may lag, so its resend had " +
-			"to wait until " + formatTime(e.Until),
-		rules.HistorySameKey: subject + " could run again with the same downstream key",
+		rules.HistorySearchMayLag: mayLag + "resend" + hadToWait,
+		rules.HistorySameKey:      subject + " could run again with the same downstream key",
 
-		rules.HistoryDeclineWaits:  declineWaits,
+		rules.HistoryDeclineWaits:  mayLag + "decline" + hadToWait,
 		rules.HistoryDeclineStands: "a lookup did not find " + subject + ", so its decline stood",
 		rules.HistoryDeclineFound:  "a lookup found " + subject + " after its decline, so an operator had to decide",
 

@@ -111,9 +111,3 @@ func (l BulkKeyList) earlySearchReason(rec store.Record, r rules.Rules) string {
 	return "the list was made too early to show its last request; " +
 		"search again after " + formatTime(r.SearchableAt(&rec))
 }
-
-// awaitsSearchTime reports whether it is too early to alert an operator to rec, because a search could still miss its
-// last request.
-func awaitsSearchTime(rec store.Record, r rules.Rules, now time.Time) bool {
-	return r.IsTooEarlyToSearch(&rec, now) && !now.After(rules.AlertAt(&rec, r.SearchableAt(&rec)))
-}

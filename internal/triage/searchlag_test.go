@@ -9,6 +9,7 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/store"
 )
 
 func TestWaitForTheSearchShowsItsDeadlineAndWhatARetrySkips(t *testing.T) {
@@ -22,7 +23,7 @@ func TestWaitForTheSearchShowsItsDeadlineAndWhatARetrySkips(t *testing.T) {
 
 		advice, deadline := b.Advise(rec), resendAt.Format(time.RFC3339)
 		for what, text := range map[string]string{
-			"advice": fmt.Sprint(advice.Text), "summary": b.DescribeHold(rec),
+			"advice": fmt.Sprint(advice.Text), "summary": b.DescribeWait(rec),
 			"history": fmt.Sprint(triage.DescribeHistory(rec.History)),
 		} {
 			if !strings.Contains(text, deadline) || strings.Contains(text, "calls") {
@@ -37,4 +38,12 @@ func TestWaitForTheSearchShowsItsDeadlineAndWhatARetrySkips(t *testing.T) {
 			t.Errorf("got the warning %q, want it to say that 42 minutes are skipped", plan.Warning)
 		}
 	})
+}
+
+func TestHistoryOmitsADeadlineThatAnOlderWorkerDropped(t *testing.T) {
+	t.Parallel()
+	got := triage.DescribeHistory([]store.HistoryEntry{{Event: rules.HistorySearchMayLag}})[0].Text
+	if !strings.HasSuffix(got, "its resend had to wait") {
+		t.Errorf("got %q, want no time", got)
+	}
 }

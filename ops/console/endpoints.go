@@ -191,7 +191,7 @@ func (c *Console) parsePageTemplates() (*template.Template, error) {
 		"state": planStateBadge, "step": stepBadge, "item": c.rowIDOf, "link": operationURL, "verb": actionLabel,
 		"since": time.Since, "until": time.Until, "took": formatElapsed, "spelled": humanizeCode,
 		"parts": splitKeyForLineWrap, "unhyphenated": triage.WithoutHyphens,
-		"visible": escapeInvisible, "reason": engine.RedactDecodeError, "held": c.client.DescribeHold,
+		"visible": escapeInvisible, "reason": engine.RedactDecodeError, "wait": c.client.DescribeWait,
 		"seconds": func(d time.Duration) int { return int(d.Seconds()) },
 	}).ParseFS(embeddedFiles, "pages/*.html")
 }

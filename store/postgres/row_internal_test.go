@@ -90,7 +90,9 @@ func TestJSONFieldNamesMatchStoredTags(t *testing.T) {
 func TestEveryStoredNameIsPinned(t *testing.T) {
 	t.Parallel()
 	var pinned []any
-	for _, file := range []string{"v0.1/postgres", "additions/postgres", "additions/postgres-search-lag"} {
+	for _, file := range []string{
+		"v0.1/postgres", "additions/postgres", "additions/postgres-search-lag", "additions/postgres-max-search-lag",
+	} {
 		var record any
 		data, err := os.ReadFile("../../tests/compat/" + file + ".json")
 		if err != nil || json.Unmarshal(data, &record) != nil {

@@ -70,7 +70,9 @@ func TestCheckExplainsHowToFixMisconfiguration(t *testing.T) {
 // Stored field names come from struct tags. If this test fails after you rename a field, restore the original tag.
 func TestStoredFormatIsReadableAndStable(t *testing.T) {
 	t.Parallel()
-	for _, file := range []string{"v0.1/postgres", "additions/postgres", "additions/postgres-search-lag"} {
+	for _, file := range []string{
+		"v0.1/postgres", "additions/postgres", "additions/postgres-search-lag", "additions/postgres-max-search-lag",
+	} {
 		t.Run(file, func(t *testing.T) { checkPinnedRecord(t, "../../tests/compat/"+file+".json") })
 	}
 }

@@ -27,6 +27,12 @@ func statusText(ctx context.Context, client *dedupe.Client, key string) (string,
 	case dedupe.StateNotSeen: // The message is still queued, the record has expired, or the key is wrong.
 		return "We have no news about your refund.", nil
 	default:
+		if status.NeedsOperator {
+			return "Your refund is delayed, and needs a check by our staff.", nil
+		}
+		if at := status.NextAttemptAt; !at.IsZero() {
+			return "Your refund is delayed. We expect to try again at " + at.Format("15:04 MST") + ".", nil
+		}
 		return "Your refund is on its way.", nil
 	}
 }
@@ -42,7 +48,8 @@ func TestStatusSuggestsNewRequestOnlyAfterDefiniteDecline(t *testing.T) {
 		{nil, true, "We have sent your refund."},
 		{decline, true, "The bank declined your refund. You can request it again."},
 		{decline, false, "Your refund was not paid. You can request it again."},
-		{errors.New("timeout"), true, "Your refund is on its way."},
+		{errors.New("timeout"), true, "Your refund is delayed, and needs a check by our staff."},
+		{dedupe.NotCommitted(errors.New("refused")), true, "Your refund is on its way."},
 	} {
 		client, err := dedupe.NewClient(memstore.New(), dedupe.Config{Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
