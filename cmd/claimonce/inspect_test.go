@@ -188,6 +188,12 @@ func recordInState(name string, key dedupe.Key) store.Record {
 		rec.ReasonCode = store.ReasonGivenUp
 		rec.Attention = store.Attention{}
 	}
+	if !rec.Reconcile.Until.IsZero() { // Only a step under Lookup or Void is ever reserved or held.
+		rec.Recovery.Mode = store.RerunUnlessStarted
+		if rec.Steps == nil {
+			rec.Steps = []store.Step{{Name: "pay", State: store.StepUnknown, StartedAt: now}}
+		}
+	}
 	return withDerivedState(rec, state)
 }
 

@@ -24,6 +24,11 @@ func TestAdviceSuggestsOnlyAllowedActions(t *testing.T) {
 		declined, harmless := dedupe.Permanent(errDown), dedupe.NotCommitted(errDown)
 		var d *triage.Client
 		var r store.Record
+		lookUp := func(times int) {
+			r.Recovery.Mode, r.Recovery.HandlerKind = store.RerunUnlessStarted, store.HandlerCall
+			r.Steps = []store.Step{{Name: r.Key.Operation, State: store.StepUnknown}}
+			r.Reconcile.Until, r.Reconcile.Attempts = soon, times
+		}
 		for i, c := range []struct {
 			outcome error
 			change  func()
@@ -31,10 +36,8 @@ func TestAdviceSuggestsOnlyAllowedActions(t *testing.T) {
 			verbs   string
 		}{
 			{errDown, func() {}, triage.CauseUnknownOutcome, resolutions},
-			{errDown, func() { r.Reconcile.Until = soon }, triage.CauseReconciling, resolutions},
-			{errDown, func() {
-				r.Reconcile.Until, r.Attention.At = soon, past
-			}, triage.CauseUnknownOutcome, resolutions},
+			{errDown, func() { lookUp(1) }, triage.CauseReconciling, resolutions},
+			{errDown, func() { lookUp(3) }, triage.CauseUnknownOutcome, resolutions},
 			{errDown, func() { r.State = store.StateInProgress }, triage.CauseRetrying, "[]"},
 			{
 				errDown, func() { r.State, r.Lease.ClaimedAt, r.Lease.LockedUntil = store.StateInProgress, past, past },

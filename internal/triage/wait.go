@@ -50,6 +50,9 @@ func (c *Client) describePlan(rec store.Record, w rules.Wait) string {
 		return nothing + "a lookup has let it continue, and its next attempt is due." + trigger
 	case rec.State == store.StateRetryable:
 		return nothing + "a lookup has let it continue, and its next attempt is expected by " + at + "." + trigger
+	// If a deploy has removed the step's lookup function, that pages at once, and the record doesn't show it.
+	case rec.Reconcile.Owner == "" && !c.isTooEarlyToSearch(rec):
+		return "Its first lookup is due. Wait for it, unless an alert has fired."
 	case !w.NextAttemptAt.IsZero():
 		return nothing + "unless a lookup finds it first, it will be resent at " + at +
 			", or later if the provider stays down." + trigger + notByHand

@@ -69,6 +69,7 @@ func TestAFailedPollKeepsTheOldListAndShowsItsAge(t *testing.T) {
 }
 
 func claimedByReconciler(r *store.Record) {
+	r.Recovery.Mode = store.RerunUnlessStarted
 	r.Reconcile.Owner, r.Reconcile.Until = "reconciler", time.Now().Add(time.Minute)
 }
 
@@ -83,7 +84,7 @@ func TestOverviewNeverShowsFalseAllClear(t *testing.T) {
 		"whether workers are running": func(w *testEnv) { w.Queue.Waiting, w.Queue.InFlight = 240, -1 }, // as on Kafka
 		"1 dead letter needs you":     func(w *testEnv) { w.Queue.AddDeadLetters("order-18") },
 		"1 operation needs you": func(w *testEnv) {
-			w.EditRecord("order-17", func(r *store.Record) { r.Reconcile.Until = time.Now() })
+			w.EditRecord("order-17", func(r *store.Record) { r.Reconcile.Until = time.Now().Add(-time.Hour) })
 		},
 	} {
 		t.Run(want, func(t *testing.T) {
