@@ -148,3 +148,32 @@ func TestDeclinedRetryDoesNotBlockItsGroupForASecondHour(t *testing.T) {
 		e.want(2, 0, 1)
 	})
 }
+
+func TestDeclinesOfAnOptionalLastStepDoNotAlert(t *testing.T) {
+	t.Parallel()
+	withDeployEnv(t, func(t *testing.T, s *deployEnv) {
+		log := &logBuffer{}
+		cfg := consumer.Config{Recovery: dedupe.AtMostOnce(), Logger: slog.New(slog.NewTextHandler(log, nil))}
+		cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ payment) (string, error) {
+			id, err := dedupe.Step(ctx, op, "pay", func(context.Context, string) (string, error) { return "id", nil })
+			if err != nil {
+				return "", err
+			}
+			_, err = dedupe.Step(ctx, op, "bonus", func(context.Context, string) (string, error) {
+				return "", dedupe.Permanent(errPlain)
+			})
+			if errors.Is(err, dedupe.ErrDeclined) {
+				return id, nil
+			}
+			return id, err
+		})
+		_, stop := s.start(cfg)
+		defer stop()
+		for i := range 25 {
+			sendTo(s.queue, fmt.Sprint("p", i), `{}`)
+		}
+		elapse(time.Minute)
+		wantLines(t, log, "step declined", 25)
+		wantLines(t, log, "alert=", 0)
+	})
+}
