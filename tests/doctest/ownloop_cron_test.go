@@ -41,18 +41,25 @@ func payAccount(
 }
 
 func payInterest(ctx context.Context, client *dedupe.Client, bank InterestBank, day time.Time, open []string) error {
+	const passes = 180 // A lost request waits an hour for its resend, which may be lost too.
 	var rejected error
-	for pass := 0; pass < 15 && len(open) > 0; pass++ {
+	retryAt := map[string]time.Time{}
+	for pass := 0; pass < passes && len(open) > 0; pass++ {
 		if pass > 0 {
 			time.Sleep(time.Minute)
 		}
 		var again []string
 		for _, account := range open {
+			if time.Now().Before(retryAt[account]) { // An early retry would use up the account's attempts.
+				again = append(again, account)
+				continue
+			}
 			reply, err := payAccount(ctx, client, bank, day, account)
 			switch reply.Action {
 			case dedupe.ActionAck: // The interest was paid, by this run or another.
 			case dedupe.ActionRetry:
 				log.Printf("interest payment for account %s is still pending: %v", account, err)
+				retryAt[account] = time.Now().Add(reply.RetryAfter)
 				again = append(again, account)
 			case dedupe.ActionDeadLetter:
 				rejected = errors.Join(rejected, fmt.Errorf("account %s: %w", account, err))
@@ -129,13 +136,6 @@ func TestRestartedCronJobPaysEachAccountOnce(t *testing.T) {
 			if _, err := payAccount(t.Context(), restarted, bank, day, "17"); !errors.Is(err, dedupe.ErrInProgress) {
 				t.Errorf("a single pass: got %v, want %v", err, dedupe.ErrInProgress)
 			}
-			if !arrives { // A payment that is not found waits for longer than one run lasts.
-				err := payInterest(t.Context(), restarted, bank, day, accounts)
-				if err == nil || len(bank.keys) != 199 {
-					t.Errorf("got %v and %d payments, want an error and 199", err, len(bank.keys))
-				}
-				time.Sleep(time.Hour)
-			}
 			for range 2 {
 				err := payInterest(t.Context(), restarted, bank, day, accounts)
 				if err != nil || len(bank.keys) != 200 {
@@ -161,4 +161,22 @@ func TestCronJobFailsUnlessAllAccountsArePaid(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestCronJobOutlastsTwoLostRequests(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		lost := 0
+		bank := &interestBank{before: func(account string) error {
+			if account == "bob" && lost < 2 {
+				lost++
+				return errors.New("status 503")
+			}
+			return nil
+		}}
+		err := payInterest(t.Context(), emptyClient(t), bank, time.Now(), []string{"bob", "ann"})
+		if err != nil || len(bank.keys) != 2 {
+			t.Errorf("got %v and %d payments, want no error and 2", err, len(bank.keys))
+		}
+	})
 }
