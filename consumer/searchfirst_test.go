@@ -55,3 +55,15 @@ func TestBatchWithholdsAPaymentOnlyIfItHasReceivesToSpare(t *testing.T) {
 		})
 	}
 }
+
+// A shutdown would use the last receive of a payment that the worker had withheld.
+func TestWorkerWithholdsAPaymentOnlyIfItHasTwoMoreReceives(t *testing.T) {
+	t.Parallel()
+	for limit, wantCalls := range map[int]int64{2: 20, 3: 5} {
+		withSearchLag(t, limit, func(e *searchLagEnv) {
+			e.takeBankDown(30 * time.Second)
+			e.runFor(19*time.Second + time.Second/2)
+			basetest.WantEqual(t, "calls", e.calls.Load(), wantCalls)
+		})
+	}
+}

@@ -131,6 +131,34 @@ func TestOnlyAFailedSearchWithholdsAPayment(t *testing.T) {
 	}
 }
 
+func TestSearchesThatIgnoreTheirContextDoNotPileUp(t *testing.T) {
+	t.Parallel()
+	withDeployingBank(t, func(b *deployingBank) {
+		b.goDown()
+		b.search = func(_ context.Context, q reconcile.Query) (string, bool, error) { return hangLookup(b.t.Context(), q) }
+		_, _ = b.pay(200)
+		basetest.WantEqual(t, "searches", b.searches.Load(), 64)
+	})
+}
+
+func TestLoopSearchesOnlyUntilAnItemSucceeds(t *testing.T) {
+	t.Parallel()
+	withDeployingBank(t, func(b *deployingBank) {
+		b.recovery = reconcile.Lookup(2*time.Minute, reconcile.Step("pay", b.find))
+		b.goDown()
+		b.search = notFound
+		_, err := dedupe.Do(b.t.Context(), b.client, dedupe.Key{Operation: "pay", ID: "loop"}, []byte("null"), b.recovery,
+			func(ctx context.Context, op *dedupe.Operation) (id string, err error) {
+				for _, step := range []string{"pay/ann", "pay/bob", "pay/cy"} {
+					id, err = dedupe.Step(ctx, op, step, func(context.Context, string) (string, error) { return "id", nil })
+				}
+				return id, err
+			})
+		basetest.Must(t, err)
+		basetest.WantEqual(t, "searches", b.searches.Load(), 1)
+	})
+}
+
 func TestPaymentIsNotSentIfItsAttemptEndsDuringTheSearch(t *testing.T) {
 	t.Parallel()
 	withDeployingBank(t, func(b *deployingBank) {
