@@ -24,7 +24,9 @@ func (e *searchLagEnv) failWhile(fail func(call int64) error) {
 }
 
 func (e *searchLagEnv) useRetryTopic() {
-	e.cfg.Source = withCapabilities{e.source, func(caps *queue.Capabilities) { caps.RetryTopicAfter = 30 * time.Second }}
+	e.cfg.Source = withCapabilities{e.source, func(caps *queue.Capabilities) {
+		caps.RetryTopicAfter = 30 * time.Second
+	}}
 }
 
 func TestOldMessageWaitsInFull(t *testing.T) {
@@ -137,7 +139,9 @@ func TestOrderedPaymentIsNotDeadLetteredForItsAttemptsOrItsAgeAlone(t *testing.T
 	})
 	withSearchLag(t, 100, func(e *searchLagEnv) { // Hours of refusals precede its only unknown outcome.
 		noFunds := dedupe.RetryAfter(dedupe.NotCommitted(errPlain), 3*time.Hour)
-		e.failWhile(func(call int64) error { return map[int64]error{1: noFunds, 2: noFunds, 3: noFunds, 4: errPlain}[call] })
+		e.failWhile(func(call int64) error {
+			return map[int64]error{1: noFunds, 2: noFunds, 3: noFunds, 4: errPlain}[call]
+		})
 		e.send(1, "g")
 		e.runFor(12 * time.Hour)
 		e.want(5, 0, 0)

@@ -279,9 +279,8 @@ func TestOnePaymentThatKeepsEndingUnknownPagesWithinThreeHours(t *testing.T) {
 func TestAttemptsThatPaidNothingDoNotMakeAWaitPage(t *testing.T) {
 	t.Parallel()
 	withSearchLag(t, 100, func(e *searchLagEnv) {
-		e.failWhile(func(call int64) error {
-			return map[int64]error{1: dedupe.NotCommitted(errPlain), 2: dedupe.NotCommitted(errPlain), 3: errPlain}[call]
-		})
+		refused := dedupe.NotCommitted(errPlain)
+		e.failWhile(func(call int64) error { return map[int64]error{1: refused, 2: refused, 3: errPlain}[call] })
 		e.send(1, "g")
 		e.runFor(70 * time.Minute)
 		e.want(4, 0, 0)

@@ -135,7 +135,9 @@ func TestSearchesThatIgnoreTheirContextDoNotPileUp(t *testing.T) {
 	t.Parallel()
 	withDeployingBank(t, func(b *deployingBank) {
 		b.goDown()
-		b.search = func(_ context.Context, q reconcile.Query) (string, bool, error) { return hangLookup(b.t.Context(), q) }
+		b.search = func(_ context.Context, q reconcile.Query) (string, bool, error) {
+			return hangLookup(b.t.Context(), q)
+		}
 		_, _ = b.pay(200)
 		basetest.WantEqual(t, "searches", b.searches.Load(), 64)
 	})
@@ -147,10 +149,12 @@ func TestLoopSearchesOnlyUntilAnItemSucceeds(t *testing.T) {
 		b.recovery = reconcile.Lookup(2*time.Minute, reconcile.Step("pay", b.find))
 		b.goDown()
 		b.search = notFound
-		_, err := dedupe.Do(b.t.Context(), b.client, dedupe.Key{Operation: "pay", ID: "loop"}, []byte("null"), b.recovery,
+		key := dedupe.Key{Operation: "pay", ID: "loop"}
+		pay := func(context.Context, string) (string, error) { return "id", nil }
+		_, err := dedupe.Do(b.t.Context(), b.client, key, []byte("null"), b.recovery,
 			func(ctx context.Context, op *dedupe.Operation) (id string, err error) {
 				for _, step := range []string{"pay/ann", "pay/bob", "pay/cy"} {
-					id, err = dedupe.Step(ctx, op, step, func(context.Context, string) (string, error) { return "id", nil })
+					id, err = dedupe.Step(ctx, op, step, pay)
 				}
 				return id, err
 			})
@@ -185,7 +189,7 @@ func TestResendIsNotSentIfItsSearchFindsTheEarlierRequest(t *testing.T) {
 		b.goDown()
 		b.searches.Store(0)
 		b.search = func(context.Context, reconcile.Query) (string, bool, error) {
-			return "id", b.searches.Load() > 1, nil // The payment shows up just after the lookup that allows its resend.
+			return "id", b.searches.Load() > 1, nil // It shows up just after the lookup that allows its resend.
 		}
 		calls := b.calls
 		state, _ := b.do(b.t.Context(), 1)

@@ -121,8 +121,8 @@ func TestPaymentThatIsNotFoundIsResentAfterAnHourWithoutPaging(t *testing.T) {
 		basetest.WantEqual(t, "searches", s.searches.Load(), 8)
 		basetest.WantEqual(t, "history entries", len(rec.History), 2)
 		basetest.WantEqual(t, "the history's deadline", rec.History[1].Until, resendAt)
-		basetest.WantEqual(t, "log lines with the deadline",
-			strings.Count(s.log.String(), "resend_at="+resendAt.Format(time.RFC3339)), 1)
+		basetest.WantEqual(t, "log lines with the deadline, for the attempt and for its first lookup",
+			strings.Count(s.log.String(), " resend_at="+resendAt.Format(time.RFC3339)), 2)
 
 		time.Sleep(time.Minute)
 		basetest.WantEqual(t, "state", s.record(0).State, store.StateRetryable)

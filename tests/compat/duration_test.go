@@ -33,7 +33,7 @@ var uncheckedDurations = []string{
 	// These are outputs of claimonce, not settings.
 	"consumer.Event.", "consumer.TenantLimiter.", "dedupe.Transition.", "dedupe.Reply.", "dedupe/outcome.",
 	"dedupe/reconcile.Event.", "ops/audit.Entry.", "ops/admin.Plan.", "queue.Settlement.", "store.Record.",
-	"ops/compare.ScanProgress.", "store.Recovery.",
+	"ops/compare.ScanProgress.", "store.Recovery.", "store.ReconcileLease.",
 	// Adapters and tests set these.
 	"queue.Capabilities.", "store.Capabilities.", "ops/admin.Redriver.", "adapters/adaptertest.", "localstack/awstest.",
 	"queue.Message.",

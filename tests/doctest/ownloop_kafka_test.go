@@ -66,7 +66,8 @@ func TestWorkerFinishesALoopsPaymentsOnceAndKeepsOtherKeysMoving(t *testing.T) {
 			record := &kgo.Record{Topic: "returns", Key: []byte(id), Value: body}
 			basetest.Must(t, k.client.ProduceSync(t.Context(), record).FirstErr())
 			if id != "new" { // The loop stops before it commits any of them.
-				_, _ = dedupe.Do(t.Context(), loop, dedupe.Key{Operation: "refund", ID: id}, body, recovery, bank.refund)
+				_, _ = dedupe.Do(t.Context(), loop, dedupe.Key{Operation: "refund", ID: id}, body,
+					recovery, bank.refund)
 			}
 		}
 
