@@ -35,7 +35,8 @@ type incident struct {
 	voids            bool
 	// An impatient caller retries every 15 seconds rather than after RetryAfter, and has no reconciler beside it.
 	impatient bool
-	// An ordered payment comes from a worker's message that blocks its group, and has been in its queue for days.
+	// An ordered payment comes from a worker's message that blocks its group, and has been in its queue for days. The
+	// message always returns when the worker asks, so impatient then means only that no reconciler runs, as on Lambda.
 	ordered  bool
 	declines declinePolicy
 }
@@ -243,7 +244,7 @@ func play(t *testing.T, in incident, maxSearchLag time.Duration) (end ending) {
 				end = ending{rec.State, p.payments}
 				return
 			}
-			time.Sleep(map[bool]time.Duration{false: retryAfter, true: 15 * time.Second}[in.impatient])
+			time.Sleep(map[bool]time.Duration{false: retryAfter, true: 15 * time.Second}[in.impatient && !in.ordered])
 		}
 	})
 	return end
