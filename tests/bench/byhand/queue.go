@@ -63,6 +63,17 @@ func IdempotencyKey(m types.Message) string {
 // Delete queues m for deletion in the next batch.
 func (q *BatchingQueue) Delete(m types.Message) { q.done <- aws.ToString(m.ReceiptHandle) }
 
+// RetryEarly makes m visible again after [task.SearchRetryDelay], instead of the queue's visibility timeout.
+func (q *BatchingQueue) RetryEarly(ctx context.Context, m types.Message) error {
+	_, err := q.client.ChangeMessageVisibility(ctx, &sqs.ChangeMessageVisibilityInput{
+		QueueUrl: &q.url, ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: int32(task.SearchRetryDelay / time.Second),
+	})
+	if err != nil {
+		return fmt.Errorf("changing the visibility timeout: %w", err)
+	}
+	return nil
+}
+
 // Close flushes pending deletes and waits for them to finish.
 func (q *BatchingQueue) Close() {
 	close(q.done)

@@ -127,8 +127,12 @@ func (b *slowBank) servePayment(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	pays, fails := b.outage.admit()
-	if !pays || b.isDownFor(p.Key) {
+	pays, status := b.outage.admit()
+	if !pays {
+		w.WriteHeader(status)
+		return
+	}
+	if b.isDownFor(p.Key) {
 		w.WriteHeader(http.StatusBadGateway)
 		return
 	}
@@ -144,7 +148,9 @@ func (b *slowBank) servePayment(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 	case !repeated && belongsTo(p.Reference, KilledPaid):
 		b.holdUntilKilled(r.Context())
-	case fails, !repeated && belongsTo(p.Reference, BadGateway, Outage, SearchOverLimit):
+	case status != http.StatusOK:
+		w.WriteHeader(status)
+	case !repeated && belongsTo(p.Reference, BadGateway, Outage, SearchOverLimit):
 		w.WriteHeader(http.StatusBadGateway)
 	default:
 		_ = json.NewEncoder(w).Encode(fakebank.Receipt{ID: id, Payment: p}) // This fails only if the client is gone.
@@ -152,6 +158,10 @@ func (b *slowBank) servePayment(w http.ResponseWriter, r *http.Request) {
 }
 
 func (b *slowBank) serveSearch(w http.ResponseWriter, key string) {
+	if b.outage.failsSearch() {
+		w.WriteHeader(http.StatusServiceUnavailable)
+		return
+	}
 	if b.isDownFor(key) {
 		w.WriteHeader(http.StatusBadGateway)
 		return

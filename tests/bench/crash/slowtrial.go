@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// slowTrialTimeout limits the duration of a slow trial. A trial that times out has no result.
+	// slowTrialTimeout limits the duration of a slow trial, counting from the end of its outage if it has one. A trial
+	// that times out has no result.
 	slowTrialTimeout = 16 * time.Minute
 	// startupTime lets both workers start before the messages are sent, so that they share the work.
 	startupTime = 10 * time.Second
@@ -92,7 +93,7 @@ type sentRefund struct {
 func (r *slowTrialRun) run(ctx context.Context, phases ...func(context.Context) error) (TrialEndState, error) {
 	listener := httptest.NewServer(r.bank)
 	defer listener.Close()
-	timeout := slowTrialTimeout
+	timeout := slowTrialTimeout + max(0, time.Until(r.bank.outage.end()))
 	if r.Variant == task.LookupAndWait {
 		timeout += task.DefaultWait
 	}

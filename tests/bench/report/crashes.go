@@ -48,15 +48,19 @@ func (c CrashComparison) contenders() []string {
 	return names
 }
 
-// summaryCell formats the count of every outcome except "paid once".
 func (c CrashComparison) summaryCell(contender string, p crash.ProviderKind) string {
 	i := slices.IndexFunc(c, func(r crash.TrialResult) bool { return r.Contender == contender && r.Provider == p })
 	if i < 0 {
 		return "–"
 	}
+	return summarizeOutcomes(c[i].Counts)
+}
+
+// summarizeOutcomes formats the count of every outcome except "paid once".
+func summarizeOutcomes(counts crash.OutcomeCounts) string {
 	var parts []string
 	for _, o := range crash.Outcomes() {
-		n := c[i].Counts.Total(o)
+		n := counts.Total(o)
 		switch {
 		case n == 0 || o == crash.PaidOnce:
 		case isSilentHarm(o):

@@ -2,6 +2,7 @@ package report
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/claimonce/claimonce/tests/bench/crash"
@@ -15,38 +16,63 @@ type OutageComparison struct {
 
 // UpdatePage updates the outage results in the repository at root.
 func (c OutageComparison) UpdatePage(root string) error {
-	return replaceMarkdownBlocks(root, outcomesPage, map[string]string{"outage": c.String()})
+	return replaceMarkdownBlocks(root, outcomesPage, map[string]string{
+		"whole API": c.wholeAPITable(), "payments only": c.paymentsOnlyTable(),
+	})
 }
 
-// String renders one Markdown table for each kind of outage.
-func (c OutageComparison) String() string {
+// String renders the results as Markdown.
+func (c OutageComparison) String() string { return c.wholeAPITable() + "\n" + c.paymentsOnlyTable() }
+
+// wholeAPITable has a row for each trial in which the whole API is down.
+func (c OutageComparison) wholeAPITable() string {
 	var b strings.Builder
-	b.WriteString(c.Environment + "\n")
-	for _, kind := range crash.OutageKinds() {
-		fmt.Fprintf(&b, "\n**The %v.**\n\n| | calls that failed |", kind)
-		for _, o := range crash.Outcomes() {
-			fmt.Fprintf(&b, " %v |", o)
+	b.WriteString(c.Environment + "\n\n")
+	b.WriteString("| the API is … | contender | outcome | failed payment requests | median | mean | longest |\n")
+	b.WriteString("|---|---|---|--:|--:|--:|--:|\n")
+	var previous string
+	for _, r := range c.Results {
+		if !r.Kind.AffectsWholeAPI() {
+			continue
 		}
-		b.WriteString(" seconds to settle |\n|---|--:|" + strings.Repeat("--:|", len(crash.Outcomes())) + "--:|\n")
-		for _, r := range c.Results {
-			if r.Kind == kind {
-				b.WriteString(outageRow(r))
-			}
+		label, paid := r.Kind.String(), r.TimeToPay
+		if label == previous {
+			label = ""
 		}
+		previous = r.Kind.String()
+		fmt.Fprintf(&b, "| %s | %s | %s | %d | %.0f | %.0f | %.0f |\n", label, r.Contender, summarizeOutcomes(r.Counts),
+			r.Failed, paid.Median.Seconds(), paid.Mean.Seconds(), paid.Longest.Seconds())
 	}
 	return b.String()
 }
 
-func outageRow(r crash.OutageTrialResult) string {
+// paymentsOnlyTable has a column for each kind of outage in which the search responds, and a row for each contender.
+func (c OutageComparison) paymentsOnlyTable() string {
+	kinds := slices.DeleteFunc(crash.OutageKinds(), crash.OutageKind.AffectsWholeAPI)
 	var b strings.Builder
-	fmt.Fprintf(&b, "| %s | %d |", r.Contender, r.Failed)
-	for _, o := range crash.Outcomes() {
-		if n := r.Counts.Total(o); n > 0 && isSilentHarm(o) {
-			fmt.Fprintf(&b, " **%d** |", n)
-		} else {
-			fmt.Fprintf(&b, " %d |", n)
+	b.WriteString("| |")
+	for _, kind := range kinds {
+		fmt.Fprintf(&b, " %v |", kind)
+	}
+	b.WriteString("\n|---|" + strings.Repeat("---|", len(kinds)) + "\n")
+	for _, r := range c.Results {
+		if r.Kind != kinds[0] {
+			continue
+		}
+		fmt.Fprintf(&b, "| %s |", r.Contender)
+		for _, kind := range kinds {
+			fmt.Fprintf(&b, " %s |", c.settledCell(r.Contender, kind))
+		}
+		b.WriteString("\n")
+	}
+	return b.String()
+}
+
+func (c OutageComparison) settledCell(contender string, kind crash.OutageKind) string {
+	for _, r := range c.Results {
+		if r.Contender == contender && r.Kind == kind {
+			return fmt.Sprintf("%s, %.0f s", summarizeOutcomes(r.Counts), r.Settled.Seconds())
 		}
 	}
-	fmt.Fprintf(&b, " %.0f |\n", r.Settled.Seconds())
-	return b.String()
+	return "–"
 }

@@ -1,6 +1,9 @@
 package task
 
-import "time"
+import (
+	"errors"
+	"time"
+)
 
 // Limits are what a payment provider documents about itself. A contender that is given limits is tuned: it derives its
 // settings from them. With the zero value, it is untuned.
@@ -14,6 +17,10 @@ const (
 	CallTimeout    = 30 * time.Second // limits each request to the provider
 	HandlerTimeout = 45 * time.Second // limits each attempt of a tuned contender other than claimonce
 	Day            = 5 * time.Minute  // stands in for 24 hours, because trials run in real time
+
+	// SearchRetryDelay is how long a tuned contender waits after a failed search. At this rate, the 100 receives that
+	// a queue allows outlast the longest outage.
+	SearchRetryDelay = 10 * time.Second
 )
 
 // DefaultWait is claimonce's default MaxSearchLag, which extends the time limits of a run under [LookupAndWait].
@@ -29,6 +36,10 @@ func (l Limits) RetryDelay() time.Duration {
 	}
 	return HandlerTimeout + l.MaxLatency
 }
+
+// RetriesEarly reports whether an attempt that failed with err is retried after [SearchRetryDelay]. An attempt whose
+// search failed has sent nothing, and it began only after the wait for any earlier request, so it need not wait again.
+func (l Limits) RetriesEarly(err error) bool { return l.Known() && errors.Is(err, errSearchFailed) }
 
 // keyMayExpire reports whether the provider could forget the key of r before an attempt that starts now has ended.
 func (l Limits) keyMayExpire(r Refund) bool {

@@ -17,8 +17,12 @@ func run(ctx context.Context, t task.Task, meter *task.RunMeter) error {
 	queue := byhand.OpenQueue(t.AWSConfig(), t.QueueURL)
 	defer queue.Close()
 	meter.StartMeasuring()
-	byhand.RunConsumerLoop(ctx, t.Workers, queue.Receive, func(_ context.Context, m types.Message) error {
-		if _, err := meter.HandleBody([]byte(*m.Body)); err != nil {
+	byhand.RunConsumerLoop(ctx, t.Workers, queue.Receive, func(ctx context.Context, m types.Message) error {
+		_, err := meter.HandleBody([]byte(*m.Body))
+		if t.Limits.RetriesEarly(err) {
+			return queue.RetryEarly(ctx, m)
+		}
+		if err != nil {
 			return err
 		}
 		queue.Delete(m)

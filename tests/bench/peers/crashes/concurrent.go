@@ -35,7 +35,8 @@ func runConcurrently[Result any](
 				return
 			}
 			results[i] = result
-			fmt.Fprintf(os.Stderr, "done after %v: %s\n", time.Since(began).Round(time.Second), trial.name)
+			// Show the result now, because the tables take up to 80 minutes, and one failed trial prevents them.
+			fmt.Fprintf(os.Stderr, "done after %v: %s: %v\n", time.Since(began).Round(time.Second), trial.name, result)
 		})
 		backoff.Sleep(ctx, interval)
 	}

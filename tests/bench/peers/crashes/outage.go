@@ -24,7 +24,7 @@ func (c crashComparison) compareInOutage(ctx context.Context, only string) (resu
 		for _, one := range chosen {
 			plan := slowTrialPlan{one, provider, provider.Limits()}
 			trials = append(trials, namedTrial[crash.OutageTrialResult]{
-				name: fmt.Sprintf("%s: the %v", one.name, kind),
+				name: fmt.Sprintf("%s: %v", one.name, kind),
 				run:  func() (crash.OutageTrialResult, error) { return c.runOutageTrial(ctx, plan, kind) },
 			})
 		}
