@@ -174,8 +174,11 @@ func (r *slowTrialRun) sendSteadyTraffic(ctx context.Context) error {
 	outage := &r.bank.outage
 	first, interval := outage.start.Add(-warmUpTime), outage.kind.refundInterval()
 	for due := first; due.Sub(outage.end()) < aftermathTime; due = due.Add(interval) {
-		if err := r.watchFor(ctx, time.Until(due)); err != nil {
-			return err
+		// On a busy machine, reading the queue before every overdue refund would put the traffic further behind.
+		if wait := time.Until(due); wait > 0 {
+			if err := r.watchFor(ctx, wait); err != nil {
+				return err
+			}
 		}
 		if err := r.sendRefund(ctx, fmt.Sprintf("ch_%04d", len(r.refunds))); err != nil {
 			return err
