@@ -55,10 +55,12 @@ func (c OutageComparison) paymentsOnlyTable() string {
 		fmt.Fprintf(&b, " %v |", kind)
 	}
 	b.WriteString("\n|---|" + strings.Repeat("---|", len(kinds)) + "\n")
+	var shown []string
 	for _, r := range c.Results {
-		if r.Kind != kinds[0] {
+		if r.Kind.AffectsWholeAPI() || slices.Contains(shown, r.Contender) {
 			continue
 		}
+		shown = append(shown, r.Contender)
 		fmt.Fprintf(&b, "| %s |", r.Contender)
 		for _, kind := range kinds {
 			fmt.Fprintf(&b, " %s |", c.settledCell(r.Contender, kind))

@@ -31,7 +31,7 @@ func runConcurrently[Result any](
 			result, err := trial.run()
 			if err != nil {
 				errs[i] = fmt.Errorf("%s: %w", trial.name, err)
-				fmt.Fprintf(os.Stderr, "failed: %s\n", trial.name)
+				fmt.Fprintf(os.Stderr, "failed: %v\n", errs[i])
 				return
 			}
 			results[i] = result

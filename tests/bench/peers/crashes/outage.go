@@ -3,31 +3,38 @@ package main
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/claimonce/claimonce/tests/bench/crash"
 	"github.com/claimonce/claimonce/tests/bench/report"
 )
 
-// compareInOutage runs the tuned contenders whose names contain only through each kind of outage.
+// compareInOutage runs the tuned contenders through each kind of outage. It runs only the trials whose names, such as
+// "River: down for ten minutes", contain only.
 func (c crashComparison) compareInOutage(ctx context.Context, only string) (resultTables, error) {
 	const provider = crash.LaggingSearch
-	chosen := filterByName(slowContenders(provider, provider.Limits()), only)
+	var chosen []contender
+	var trials []namedTrial[crash.OutageTrialResult]
+	for _, kind := range crash.OutageKinds() {
+		for _, one := range slowContenders(provider, provider.Limits()) {
+			name := fmt.Sprintf("%s: %v", one.name, kind)
+			if !strings.Contains(name, only) {
+				continue
+			}
+			chosen = append(chosen, one)
+			plan := slowTrialPlan{one, provider, provider.Limits()}
+			trials = append(trials, namedTrial[crash.OutageTrialResult]{
+				name: name,
+				run:  func() (crash.OutageTrialResult, error) { return c.runOutageTrial(ctx, plan, kind) },
+			})
+		}
+	}
 	if err := c.buildContenders(ctx, chosen); err != nil {
 		return nil, err
 	}
 	environment, err := c.describeEnvironment(ctx)
 	if err != nil {
 		return nil, err
-	}
-	var trials []namedTrial[crash.OutageTrialResult]
-	for _, kind := range crash.OutageKinds() {
-		for _, one := range chosen {
-			plan := slowTrialPlan{one, provider, provider.Limits()}
-			trials = append(trials, namedTrial[crash.OutageTrialResult]{
-				name: fmt.Sprintf("%s: %v", one.name, kind),
-				run:  func() (crash.OutageTrialResult, error) { return c.runOutageTrial(ctx, plan, kind) },
-			})
-		}
 	}
 	results, err := runConcurrently(ctx, trials, startInterval)
 	return report.OutageComparison{Environment: environment, Results: results}, err
