@@ -23,7 +23,7 @@ func TestOnlyAFailedSearchIsRetriedEarly(t *testing.T) {
 		_, err := tuned.PayByHand(t.Context(), task.Refund{Charge: "ch_1"})
 		bank.Close()
 		if got := tuned.Limits.RetriesEarly(err); err == nil || got != want {
-			t.Errorf("%s fails: got error %v and an early retry: %t, want an error and %t", failingMethod, err, got, want)
+			t.Errorf("%s fails: got error %v, early retry %t, want an error, %t", failingMethod, err, got, want)
 		}
 	}
 }
