@@ -48,7 +48,7 @@ func TestOrderedRecordDoesNotShortenAnOlderReconcilersWait(t *testing.T) {
 		e.send(1, "g")
 		elapse(2 * time.Hour)
 		e.runFor(time.Minute)
-		rec, err := e.records.Load(t.Context(), dedupe.Key{Operation: refundKey.Operation, ID: "g0"})
+		rec, err := e.records.Load(e.t.Context(), dedupe.Key{Operation: refundKey.Operation, ID: "g0"})
 		basetest.Must(t, err)
 		basetest.WantEqual(t, "ordered", rules.IsOrdered(&rec), true)
 		basetest.WantEqual(t, "QueuedFor", rec.Recovery.QueuedFor, time.Millisecond)
@@ -134,6 +134,13 @@ func TestOrderedPaymentIsNotDeadLetteredForItsAttemptsOrItsAgeAlone(t *testing.T
 		e.send(1, "g")
 		e.runFor(8 * time.Hour)
 		e.want(6, 0, 0)
+	})
+	withSearchLag(t, 100, func(e *searchLagEnv) { // Hours of refusals precede its only unknown outcome.
+		noFunds := dedupe.RetryAfter(dedupe.NotCommitted(errPlain), 3*time.Hour)
+		e.failWhile(func(call int64) error { return map[int64]error{1: noFunds, 2: noFunds, 3: noFunds, 4: errPlain}[call] })
+		e.send(1, "g")
+		e.runFor(12 * time.Hour)
+		e.want(5, 0, 0)
 	})
 	withSearchLag(t, 100, func(e *searchLagEnv) {
 		e.failWhile(func(call int64) error { return map[bool]error{true: errPlain}[call <= 2] })
