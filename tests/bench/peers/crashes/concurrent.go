@@ -31,11 +31,12 @@ func runConcurrently[Result any](
 			result, err := trial.run()
 			if err != nil {
 				errs[i] = fmt.Errorf("%s: %w", trial.name, err)
-				fmt.Fprintf(os.Stderr, "failed: %s\n", trial.name)
+				fmt.Fprintf(os.Stderr, "failed: %v\n", errs[i])
 				return
 			}
 			results[i] = result
-			fmt.Fprintf(os.Stderr, "done after %v: %s\n", time.Since(began).Round(time.Second), trial.name)
+			// Show the result now, because the tables take up to 80 minutes, and one failed trial prevents them.
+			fmt.Fprintf(os.Stderr, "done after %v: %s: %v\n", time.Since(began).Round(time.Second), trial.name, result)
 		})
 		backoff.Sleep(ctx, interval)
 	}
