@@ -158,8 +158,10 @@ func TestLostRequestIsResentOnTimeUnlessTheLookupIsShownToBeBlind(t *testing.T) 
 		}},
 		"the search lags as long as it may": {isBusy: true, before: 600,
 			search: func(_ string, age time.Duration) (bool, error) { return age >= 62*time.Minute, nil }},
-		"the search fails for other payments": {before: 30,
-			search: func(string, time.Duration) (bool, error) { return false, errors.New("too old") }},
+		"the search fails slowly for other payments": {before: 120, search: func(string, time.Duration) (bool, error) {
+			time.Sleep(10 * time.Second)
+			return false, errors.New("too busy")
+		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
