@@ -156,8 +156,10 @@ func TestLostRequestIsResentOnTimeUnlessTheLookupIsShownToBeBlind(t *testing.T) 
 		"the first three payments were reversed": {before: 10, search: func(id string, _ time.Duration) (bool, error) {
 			return id > "other-3" || id == "other-10", nil
 		}},
-		"the search lags as long as it may": {isBusy: true, before: 600,
-			search: func(_ string, age time.Duration) (bool, error) { return age >= 62*time.Minute, nil }},
+		"the search lags as long as it may": {
+			isBusy: true, before: 600,
+			search: func(_ string, age time.Duration) (bool, error) { return age >= 62*time.Minute, nil },
+		},
 		"the search fails slowly for other payments": {before: 120, search: func(string, time.Duration) (bool, error) {
 			time.Sleep(10 * time.Second)
 			return false, errors.New("too busy")
