@@ -10,6 +10,8 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/broker/backlogcheck"
+	"github.com/claimonce/claimonce/queue"
 )
 
 func TestPaymentsThatAlwaysEndUnknownPageSoonWithoutASearchLag(t *testing.T) {
@@ -38,4 +40,27 @@ func TestPaymentsThatAlwaysEndUnknownPageSoonWithoutASearchLag(t *testing.T) {
 			t.Errorf("got no page:\n%s", log)
 		}
 	})
+}
+
+func TestBurstInOrderedGroupsPagesOnlyIfMessagesWaitBehindIt(t *testing.T) {
+	t.Parallel()
+	for perGroup, wantPages := range map[int]int{1: 0, 2: 1} {
+		withSearchLag(t, 100, func(e *searchLagEnv) {
+			e.cfg.Source = withCapabilities{e.source, func(caps *queue.Capabilities) {
+				caps.Check = func(ctx context.Context) error {
+					if q := backlogcheck.From(ctx); q != nil {
+						q.NothingWaits = e.source.UnsettledCount() <= q.Unknown
+					}
+					return nil
+				}
+			}}
+			for group := range 5 {
+				e.send(perGroup, "g"+strconv.Itoa(group))
+			}
+			e.runFor(map[int]time.Duration{1: 80 * time.Minute, 2: 8 * time.Minute}[perGroup])
+			if pages := strings.Count(e.log.String(), "cause=long_burst"); min(pages, 1) != wantPages {
+				t.Errorf("with %d messages in each group, got %d pages:\n%s", perGroup, pages, e.log.String())
+			}
+		})
+	}
 }

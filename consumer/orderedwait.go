@@ -1,8 +1,11 @@
 package consumer
 
 import (
+	"context"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/broker/backlogcheck"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/optionaltime"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
@@ -24,6 +27,20 @@ func (t *deliveryTask) resentFor(rec *store.Record) time.Duration {
 		return 0
 	}
 	return rec.Lease.ClaimedAt.Sub(optionaltime.Latest(step.StartedAt, t.Message.EnqueuedAt))
+}
+
+// reportBlockedGroup raises the alerts about a message that is about to wait, if its group has to wait with it.
+func (t *deliveryTask) reportBlockedGroup(p policy, f facts) {
+	switch {
+	case p.isGroupBehind(f):
+		engine.HooksOf(t.route.reconciler).ReportGroupBehind(t.Context(), *f.record)
+	case f.blocksGroup && rules.IsHeld(f.record):
+		engine.HooksOf(t.route.reconciler).ReportIfBlocking(t.Context(), *f.record)
+	}
+}
+
+func (r *route) mayHaveBacklog(ctx context.Context, unknown int) bool {
+	return backlogcheck.MayHaveBacklog(ctx, r.cfg.Source, unknown)
 }
 
 // isGroupBehind reports whether the message is waiting for the search, although it is more than two waits old already.
