@@ -110,7 +110,7 @@ func TestServerRejectsUnauthorizedSender(t *testing.T) {
 	defer client.Close()
 	newTopic(t, kadm.NewClient(client), topic, nil)
 	for password, want := range map[string]string{
-		"restricted-secret": "grant the worker WRITE", "wrong": "correct the user or the password",
+		"restricted-secret": "grant this client WRITE", "wrong": "correct the user or the password",
 	} {
 		s := kafka.NewSender(kafka.SenderConfig{
 			Brokers: addresses(t, "CLAIMONCE_KAFKA_SASL_BROKERS"),

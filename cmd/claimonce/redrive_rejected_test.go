@@ -103,8 +103,14 @@ func TestRedriveSendsRawAndSNSWrappedMessagesUnchanged(t *testing.T) {
 	} {
 		withCLI(t, func(t *testing.T, h *harness) {
 			newSQSEnv(h).open()
-			in := newSQSSendInput("http://aws.invalid/000000000000/refunds-dlq",
-				outgoingMessage{key: c.key, body: c.body})
+			in := &awssqs.SendMessageInput{
+				QueueUrl: new("http://aws.invalid/000000000000/refunds-dlq"), MessageBody: &c.body,
+			}
+			if c.key != "" {
+				in.MessageAttributes = map[string]types.MessageAttributeValue{
+					"Idempotency-Key": {DataType: new("String"), StringValue: &c.key},
+				}
+			}
 			sent, err := awssqs.NewFromConfig(h.aws()).SendMessage(t.Context(), in)
 			if err != nil {
 				t.Fatal(err)

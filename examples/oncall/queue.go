@@ -4,26 +4,26 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"time"
 
-	"github.com/aws/aws-sdk-go-v2/service/sqs"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/producer"
 )
 
 // createQueue creates a queue and its dead-letter queue on the in-process server.
-func createQueue(ctx context.Context, client *sqs.Client, name string) (url string, err error) {
+func createQueue(ctx context.Context, client *awssqs.Client, name string) (url string, err error) {
 	arn := "arn:aws:sqs:us-east-1:000000000000:" + name
 	allow := fmt.Sprintf(`{"redrivePermission":"byQueue","sourceQueueArns":[%q]}`, arn)
-	_, err = client.CreateQueue(ctx, &sqs.CreateQueueInput{
+	_, err = client.CreateQueue(ctx, &awssqs.CreateQueueInput{
 		QueueName: new(name + "-dlq"), Attributes: map[string]string{"RedriveAllowPolicy": allow},
 	})
 	if err != nil {
 		return "", err
 	}
 	policy := fmt.Sprintf(`{"deadLetterTargetArn":%q,"maxReceiveCount":"1000"}`, arn+"-dlq")
-	out, err := client.CreateQueue(ctx, &sqs.CreateQueueInput{
+	out, err := client.CreateQueue(ctx, &awssqs.CreateQueueInput{
 		QueueName: new(name), Attributes: map[string]string{"VisibilityTimeout": "4", "RedrivePolicy": policy},
 	})
 	if err != nil {
@@ -33,22 +33,15 @@ func createQueue(ctx context.Context, client *sqs.Client, name string) (url stri
 }
 
 // sendRefund enqueues a refund request, as a producer would.
-func sendRefund(ctx context.Context, client *sqs.Client, url, key string) error {
-	now := time.Now().UTC().Format(time.RFC3339)
-	_, err := client.SendMessage(ctx, &sqs.SendMessageInput{
-		QueueUrl: &url, MessageBody: new(`{"amount":"12.00"}`),
-		MessageAttributes: map[string]types.MessageAttributeValue{
-			queue.DefaultKeyAttribute:       {DataType: new("String"), StringValue: &key},
-			queue.DefaultCreatedAtAttribute: {DataType: new("String"), StringValue: &now},
-		},
-	})
-	return err
+func sendRefund(ctx context.Context, client *awssqs.Client, url, key string) error {
+	job := producer.Job[map[string]string]{Key: key, Body: map[string]string{"amount": "12.00"}}
+	return producer.Enqueue(ctx, sqs.NewSender(sqs.SenderConfig{Client: client}), url, job)
 }
 
 // enqueuePayout sends a payout message, which carries its idempotency key in the body rather than in an attribute.
-func enqueuePayout(ctx context.Context, client *sqs.Client, url string, p payout) error {
+func enqueuePayout(ctx context.Context, client *awssqs.Client, url string, p payout) error {
 	body, _ := json.Marshal(p) // Marshaling a struct of strings cannot fail.
-	_, err := client.SendMessage(ctx, &sqs.SendMessageInput{
+	_, err := client.SendMessage(ctx, &awssqs.SendMessageInput{
 		QueueUrl: &url, MessageBody: new(string(body)),
 		MessageAttributes: map[string]types.MessageAttributeValue{
 			"Producer": {DataType: new("String"), StringValue: new("weekly-payouts")},

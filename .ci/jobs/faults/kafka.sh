@@ -4,7 +4,7 @@
 
 faults_kafka() {
   check 'tests/chaos/kafkachaos has integration tests' integration_packages tests/chaos/kafkachaos
-  kafka_tests 3 ./adapters/kafka ./tests/chaos/kafkachaos
+  kafka_tests 3 ./adapters/kafka ./producer ./tests/chaos/kafkachaos
   secured_kafka_tests 'with TLS' -skip --tls
   secured_kafka_tests 'with an unreachable broker' -run --nodes 3
 }

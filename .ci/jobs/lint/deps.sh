@@ -12,7 +12,7 @@ lint_deps() {
   check "adding a worker does not upgrade the user's other libraries" worker_keeps_versions
   # shellcheck disable=SC2046 # word splitting is intended
   check 'the core depends only on the standard library' only "$OWN" $(go list ./dedupe/... | grep -v /keys$) \
-    ./queue ./consumer ./adapters/idemhttp/... ./ops/admin ./ops/compare ./ops/console ./ops/audit ./localstack/awstest
+    ./queue ./consumer ./producer ./adapters/idemhttp/... ./ops/{admin,compare,console,audit} ./localstack/awstest
   check 'SQS and DynamoDB depend only on the AWS SDK' only "$AWS_SDK" \
     ./adapters/sqs ./adapters/onlambda ./ops/admin/sqsadmin ./store/dynamo ./store/s3blob ./ops/audit/dynamoaudit
   check 'Kafka depends only on franz-go' only "$FRANZ_GO" ./adapters/kafka

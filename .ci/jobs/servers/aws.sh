@@ -22,7 +22,7 @@ aws_packages() {
   integration_packages '*_test.go' | grep -vxF -f <(
     printf '%s\n' ./tests/verifyaws
     postgres_packages
-    printf '%s\n' ./adapters/kafka ./tests/{chaos/{kafkachaos,killtest,lambda},compat/languages,deploy,kafkaacl}
+    printf '%s\n' ./{adapters/kafka,producer} ./tests/{chaos/{kafkachaos,killtest,lambda},compat/languages,deploy,kafkaacl}
   )
 }
 

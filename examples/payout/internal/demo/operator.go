@@ -2,19 +2,15 @@ package demo
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"io"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
-	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
-
+	"github.com/claimonce/claimonce/adapters/sqs"
 	"github.com/claimonce/claimonce/examples/payout/pay"
 	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/ops/audit"
-	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/producer"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -77,15 +73,6 @@ func (sim *simulation) resend(ctx context.Context, o pay.Order) error {
 }
 
 func (sim *simulation) send(ctx context.Context, key string, o pay.Order) error {
-	body, err := json.Marshal(o)
-	if err != nil {
-		return err
-	}
-	_, err = sim.sqs.SendMessage(ctx, &awssqs.SendMessageInput{
-		QueueUrl: &sim.app.QueueURL, MessageBody: aws.String(string(body)),
-		MessageAttributes: map[string]types.MessageAttributeValue{
-			queue.DefaultKeyAttribute: {DataType: aws.String("String"), StringValue: &key},
-		},
-	})
-	return err
+	sender := sqs.NewSender(sqs.SenderConfig{Client: sim.sqs})
+	return producer.Enqueue(ctx, sender, sim.app.QueueURL, producer.Job[pay.Order]{Key: key, Body: o})
 }

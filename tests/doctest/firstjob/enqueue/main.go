@@ -6,25 +6,19 @@ import (
 	"log"
 	"os"
 
-	"github.com/aws/aws-sdk-go-v2/config"
-	"github.com/aws/aws-sdk-go-v2/service/sqs"
-	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/producer"
 )
 
+// Invoice has the same JSON fields as the worker's type.
+type Invoice struct {
+	To string `json:"to"`
+}
+
 func main() {
-	ctx := context.Background()
-	cfg, err := config.LoadDefaultConfig(ctx)
-	if err != nil {
-		log.Fatal(err)
-	}
-	_, err = sqs.NewFromConfig(cfg).SendMessage(ctx, &sqs.SendMessageInput{
-		QueueUrl:    new(os.Getenv("QUEUE_URL")),
-		MessageBody: new(`{"to":"ann@example.com"}`),
-		MessageAttributes: map[string]types.MessageAttributeValue{
-			"Idempotency-Key": {DataType: new("String"), StringValue: new("invoice-17")},
-		},
-	})
-	if err != nil {
+	sender := sqs.NewSender(sqs.SenderConfig{}) // Create one sender, and share it.
+	job := producer.Job[Invoice]{Key: "invoice-17", Body: Invoice{To: "ann@example.com"}}
+	if err := producer.Enqueue(context.Background(), sender, os.Getenv("QUEUE_URL"), job); err != nil {
 		log.Fatal(err)
 	}
 }

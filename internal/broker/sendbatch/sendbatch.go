@@ -1,0 +1,61 @@
+// Package sendbatch holds what the SQS and Kafka senders share: the attributes of a message, and how a list of messages
+// is divided into requests.
+package sendbatch
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/claimonce/claimonce/internal/broker/attrtext"
+	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+const attributeReplayed = "Idempotent-Replayed"
+
+// IsStored reports whether batch comes from the outbox. Otherwise a producer is sending it directly.
+func IsStored(batch store.OutboxBatch) bool { return batch.Key.Operation != "" }
+
+// KeyOf returns the key that m's worker will claim, as far as the sender knows it.
+func KeyOf(batch store.OutboxBatch, m *store.OutboxMessage) store.Key {
+	key := store.Key{Tenant: batch.Key.Tenant, Operation: m.Operation, ID: m.Key}
+	if key.Tenant == "" {
+		key.Tenant = m.Attributes[queue.DefaultTenantAttribute]
+	}
+	return key
+}
+
+// IsReserved reports whether a message of batch must not have an attribute with this name, because the sender sets it.
+func IsReserved(batch store.OutboxBatch, name string) bool {
+	if name == queue.DefaultTenantAttribute && batch.Key == (store.Key{}) {
+		return false // See store.SenderCapabilities.MixedTenants.
+	}
+	return slices.ContainsFunc([]string{
+		queue.DefaultKeyAttribute, queue.DefaultTenantAttribute, queue.DefaultCreatedAtAttribute,
+		queue.DefaultOperationAttribute, attrtext.SenderKey, attributeReplayed,
+	}, func(reserved string) bool { return strings.EqualFold(reserved, name) })
+}
+
+// SetAttributes calls set for each attribute that a sender adds to m. It leaves out the empty ones.
+func SetAttributes(batch store.OutboxBatch, m *store.OutboxMessage, set func(name, value string)) {
+	var createdAt, replayed string
+	if !m.CreatedAt.IsZero() {
+		createdAt = dlqmeta.FormatTime(m.CreatedAt)
+	}
+	if batch.Replayed {
+		replayed = "true"
+	}
+	for _, a := range [...]struct{ name, value string }{
+		{queue.DefaultOperationAttribute, m.Operation},
+		{queue.DefaultKeyAttribute, m.Key},
+		{queue.DefaultTenantAttribute, batch.Key.Tenant},
+		{queue.DefaultCreatedAtAttribute, createdAt},
+		{attrtext.SenderKey, batch.Key.ID},
+		{attributeReplayed, replayed},
+	} {
+		if a.value != "" {
+			set(a.name, a.value)
+		}
+	}
+}

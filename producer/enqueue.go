@@ -1,0 +1,142 @@
+package producer
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/keytext"
+	"github.com/claimonce/claimonce/internal/optionaltime"
+	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/store"
+)
+
+// A Job is one piece of work for a worker whose handler takes a T. Key and Body are required.
+type Job[T any] struct {
+	// Key identifies the work, and is sent as the Idempotency-Key attribute. The worker runs each key once, so use an
+	// ID that stays the same if you enqueue the job again, such as "invoice-17". Don't use the ID of the customer that
+	// the job is about, or that customer's next job is skipped.
+	//
+	// A key is any visible text of 1 to 255 characters that does not begin or end with a space or a quote.
+	Key string
+	// Body is the handler's argument, and is sent as JSON. Build the same value whenever you enqueue Key, because a
+	// worker dead-letters a duplicate whose body differs.
+	Body T
+
+	// Operation selects the handler if the worker has routes. A worker dead-letters a job for another operation.
+	Operation string
+	// Tenant keeps one customer's keys apart from another's. The worker must read it with
+	// consumer.TenantAttribute("Tenant").
+	Tenant string
+	// Group makes jobs run in the order in which they were enqueued. It is the message group on a FIFO queue, and the
+	// record key on Kafka. A standard SQS queue keeps no order.
+	//
+	// By default, each job has its own group.
+	Group string
+	// CreatedAt is when the work first became due, and is sent as the Operation-Created-At attribute. Set it to a saved
+	// time if you might enqueue the job again after its record has expired. The worker then dead-letters the job as too
+	// old instead of running it a second time.
+	//
+	// If CreatedAt is zero or in the future, the current time is used.
+	CreatedAt time.Time
+}
+
+// Enqueue sends jobs to a destination, which is a queue's URL for SQS and a topic for Kafka. It returns nil once the
+// broker has stored all of them. It is safe for concurrent use.
+//
+// Enqueue checks every job first, and sends nothing if one is invalid or too large. The error then wraps
+// [dedupe.ErrMissingKey] or [dedupe.ErrMalformedKey] for a bad key, and [dedupe.ErrKeyReuse] if two jobs have the same
+// key but different bodies. After any other error, some jobs may have been sent. It is always safe to repeat the call
+// with the same jobs, because the worker skips duplicates.
+//
+// Jobs are sent in batches. The jobs of one Group are sent one request after another, so that none can overtake a job
+// that the broker has rejected.
+func Enqueue[T any](ctx context.Context, sender store.Sender, to string, jobs ...Job[T]) error {
+	if len(jobs) == 0 {
+		return nil
+	}
+	batch, err := newBatch(to, jobs)
+	if err == nil {
+		err = validate(sender, batch)
+	}
+	if err != nil {
+		return fmt.Errorf("producer: nothing was enqueued: %w", err)
+	}
+	if err := sender.Send(ctx, batch); err != nil {
+		return fmt.Errorf("producer: some jobs may not have been enqueued; "+
+			"it is safe to repeat the call with the same jobs: %w", err)
+	}
+	return nil
+}
+
+func newBatch[T any](to string, jobs []Job[T]) (store.OutboxBatch, error) {
+	batch := store.OutboxBatch{Messages: make([]store.OutboxMessage, len(jobs))}
+	hasOneTenant := !slices.ContainsFunc(jobs, func(j Job[T]) bool { return j.Tenant != jobs[0].Tenant })
+	if hasOneTenant {
+		batch.Key.Tenant = jobs[0].Tenant
+	}
+	// A FIFO queue drops a message that has the ID of a recent one, so each call gets new IDs. An ID that was derived
+	// from the key would lose a job that is enqueued again soon after it has failed.
+	idPrefix, now := rand.Text(), time.Now()
+	firstWithKey := make(map[dedupe.Key]int, len(jobs))
+	for i, job := range jobs {
+		m, err := job.message(to, now)
+		if first, ok := firstWithKey[job.key()]; !ok {
+			firstWithKey[job.key()] = i
+		} else if err == nil && !bytes.Equal(m.Body, batch.Messages[first].Body) {
+			err = fmt.Errorf("%w: job %d has the same key but another body; give each job its own key",
+				dedupe.ErrKeyReuse, first+1)
+		}
+		if err != nil {
+			return batch, fmt.Errorf("job %d of %d: %w", i+1, len(jobs), err)
+		}
+		m.ID = idPrefix + strconv.Itoa(i)
+		if !hasOneTenant && job.Tenant != "" {
+			m.Attributes = map[string]string{queue.DefaultTenantAttribute: job.Tenant}
+		}
+		batch.Messages[i] = m
+	}
+	return batch, nil
+}
+
+// key returns the key that a worker will claim. If the job names no operation, a stand-in makes the key valid.
+func (j Job[T]) key() dedupe.Key {
+	return dedupe.Key{Tenant: j.Tenant, Operation: cmp.Or(j.Operation, "-"), ID: j.Key}
+}
+
+func (j Job[T]) message(to string, now time.Time) (store.OutboxMessage, error) {
+	if err := cmp.Or(j.key().Validate(), keytext.CheckNoPlaceholder(j.Key)); err != nil {
+		return store.OutboxMessage{}, err
+	}
+	body, err := json.Marshal(&j.Body) // Through the pointer, so that a MarshalJSON method on *T is used.
+	if err != nil {
+		return store.OutboxMessage{}, fmt.Errorf("encode the Body: %w", err)
+	}
+	if string(body) == "null" { // The handler would succeed with a zero value, and use up the key.
+		return store.OutboxMessage{}, errors.New("the Body is nil; for a job without arguments, use struct{}")
+	}
+	return store.OutboxMessage{
+		To: to, Operation: j.Operation, Key: j.Key, Group: j.Group, Body: body,
+		CreatedAt: optionaltime.Earliest(j.CreatedAt, now),
+	}, nil
+}
+
+func validate(sender store.Sender, batch store.OutboxBatch) error {
+	hasOwnTenant := func(m store.OutboxMessage) bool { return m.Attributes != nil }
+	switch {
+	case sender == nil:
+		return errors.New("the sender is nil; use sqs.NewSender or kafka.NewSender")
+	// Any other sender would drop the tenants, and one tenant's job could then be skipped as a duplicate of another's.
+	case slices.ContainsFunc(batch.Messages, hasOwnTenant) && !sender.Describe().MixedTenants:
+		return errors.New("this sender takes one tenant at a time; call Enqueue once for each tenant")
+	}
+	return sender.Validate(batch)
+}
