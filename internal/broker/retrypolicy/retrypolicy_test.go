@@ -25,7 +25,9 @@ func TestDelaysStayWithinExpectedBounds(t *testing.T) {
 		"outage, tenth without a limit": {of(10, 0).OutageDelay(), 150 * second, 165 * second},
 		"outage, far beyond the limit":  {of(1<<30, 2).OutageDelay(), hour, hour},
 
-		"requeue with a spare receive":   {of(25, 100).StopOrPauseDelay(), 0, 0},
+		"requeue with a spare receive":   {of(24, 100).StopOrPauseDelay(), 0, 0},
+		"requeue on the last spare one":  {of(25, 100).StopOrPauseDelay(), 25 * second, 28 * second},
+		"requeue, first of five":         {of(1, 5).StopOrPauseDelay(), 25 * second, 28 * second},
 		"requeue without a limit":        {of(500, 0).StopOrPauseDelay(), 0, 0},
 		"requeue beyond a quarter":       {of(26, 100).StopOrPauseDelay(), 25 * second, 28 * second},
 		"requeue, third of five":         {of(3, 5).StopOrPauseDelay(), 200 * second, 220 * second},
