@@ -17,6 +17,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
+	"github.com/claimonce/claimonce/internal/idleconn"
 	"github.com/claimonce/claimonce/internal/configcheck"
 	"github.com/claimonce/claimonce/store"
 )
@@ -75,11 +76,16 @@ func (c Config) validate() error {
 // A Store never deletes objects. It writes expiring blobs under expires/ and all others under keep/, so that the
 // bucket's lifecycle rule can tell them apart.
 type Store struct {
+	idleConnections
+
 	connectOnce *awsclient.LazyConnector
 	client      *s3.Client // nil until connected
 	bucket      string
 	cfg         Config
 }
+
+// idleConnections lets a consumer close the store's idle connections. The alias keeps the field out of the public API.
+type idleConnections = idleconn.Hook
 
 // New returns a store that accesses bucket through a copy of client. It does not contact S3; use [Store.Check] to
 // verify the bucket.
@@ -106,7 +112,9 @@ func (s *Store) setClient(client *s3.Client) error {
 		return err
 	}
 	s.client = s3.New(client.Options(), func(o *s3.Options) {
-		o.HTTPClient = awsclient.NewBufferingHTTPClient(o.HTTPClient)
+		httpClient := awsclient.NewBufferingHTTPClient(o.HTTPClient)
+		idleconn.Set(&s.idleConnections, httpClient.CloseIdleConnections)
+		o.HTTPClient = httpClient
 		o.RetryMaxAttempts = maxAttempts
 	})
 	return nil

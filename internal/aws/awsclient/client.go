@@ -11,23 +11,35 @@ import (
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 )
 
-// NewBufferingHTTPClient wraps base in a [BufferingHTTPClient]. If base is nil or the SDK's default client, it also
-// raises the idle connection limits to suit concurrent calls.
-func NewBufferingHTTPClient(base aws.HTTPClient) aws.HTTPClient {
+// NewBufferingHTTPClient wraps base in a [BufferingHTTPClient]. If base is nil or the SDK's default client, the result
+// has its own connections, with idle limits that suit concurrent calls.
+func NewBufferingHTTPClient(base aws.HTTPClient) BufferingHTTPClient {
 	switch c := base.(type) {
 	case nil:
-		return BufferingHTTPClient{newDefaultHTTPClient()}
+		return NewBufferingHTTPClient(awshttp.NewBuildableClient())
 	case *awshttp.BuildableClient:
-		return BufferingHTTPClient{c.WithTransportOptions(setIdleConnLimits)}
+		return BufferingHTTPClient{own: &closableClient{template: c.WithTransportOptions(setIdleConnLimits)}}
 	case BufferingHTTPClient:
 		return c
 	}
-	return BufferingHTTPClient{base}
+	return BufferingHTTPClient{borrowed: base}
 }
 
 // BufferingHTTPClient buffers small request bodies so that they are sent together with the headers, and reads each
 // response in full before returning it.
-type BufferingHTTPClient struct{ base aws.HTTPClient }
+type BufferingHTTPClient struct {
+	// Exactly one of these is set.
+	own      *closableClient
+	borrowed aws.HTTPClient // the application's client
+}
+
+// CloseIdleConnections closes the client's own connections once the calls in flight have finished. The client remains
+// usable. It does nothing if the connections belong to the application's HTTP client.
+func (c BufferingHTTPClient) CloseIdleConnections() {
+	if c.own != nil {
+		c.own.retirePool()
+	}
+}
 
 // Do implements [aws.HTTPClient].
 func (c BufferingHTTPClient) Do(r *http.Request) (*http.Response, error) {
@@ -35,7 +47,13 @@ func (c BufferingHTTPClient) Do(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	resp, err := c.base.Do(r)
+	client := c.borrowed
+	if c.own != nil {
+		pool := c.own.acquirePool()
+		defer pool.release() // By then, the response has been read in full.
+		client = pool.client
+	}
+	resp, err := client.Do(r)
 	if err != nil {
 		return resp, err
 	}
@@ -77,10 +95,6 @@ func bufferResponse(resp *http.Response) (*http.Response, error) {
 
 // maxIdleConns is high, because a call that finds no idle connection must open one.
 const maxIdleConns = 256
-
-func newDefaultHTTPClient() aws.HTTPClient {
-	return awshttp.NewBuildableClient().WithTransportOptions(setIdleConnLimits)
-}
 
 func setIdleConnLimits(t *http.Transport) {
 	t.MaxIdleConns = max(t.MaxIdleConns, maxIdleConns)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/aws-sdk-go-v2/config"
 
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
@@ -29,5 +30,17 @@ func TestMFAAdviceNamesTheProfileForTheShell(t *testing.T) {
 				t.Errorf("got %v, want the SDK's error with advice to run %s", err, want)
 			}
 		})
+	}
+}
+
+// Only the clients that fetch credentials may go without idle connections.
+func TestLoadedConfigReusesConnections(t *testing.T) {
+	basetest.SetIsolatedAWSEnv(t, map[string]string{
+		"AWS_REGION": "eu-west-1", "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
+	})
+	cfg, _, err := awsclient.LoadConfig(t.Context(), "SQS")
+	basetest.Must(t, err)
+	if client, ok := cfg.HTTPClient.(*awshttp.BuildableClient); !ok || client.GetTransport().DisableKeepAlives {
+		t.Errorf("got a %T, want the SDK's client with keep-alives", cfg.HTTPClient)
 	}
 }

@@ -17,3 +17,11 @@ func ApplyOptions(o *sqs.Options) {
 		o.DisableMessageChecksumValidation = true
 	}
 }
+
+// CloseIdleConnections calls [awsclient.BufferingHTTPClient.CloseIdleConnections] for a client that was configured with
+// [ApplyOptions].
+func CloseIdleConnections(client *sqs.Client) {
+	if c, ok := client.Options().HTTPClient.(awsclient.BufferingHTTPClient); ok {
+		c.CloseIdleConnections()
+	}
+}
