@@ -135,3 +135,15 @@ func TestDepthExcludesFinishedRecordsAfterUnfinishedOneIsDeleted(t *testing.T) {
 		}
 	})
 }
+
+func TestPartitionThatNeverHadARecordHasNoLag(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := newFixture(t, 1)
+		w := x.start()
+		time.Sleep(time.Minute)
+		if p := w.source.Partitions()[0]; p.Lag != 0 {
+			t.Errorf("got %+v, want no lag", p)
+		}
+	})
+}
