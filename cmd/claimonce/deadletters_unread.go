@@ -104,6 +104,9 @@ func describeEmptyBatch(batch *triage.DeadLetterBatch) string {
 // tenant's console hides the body of a dead letter that SQS moved.
 func (a *app) consoleCommandLine(cmd *cobra.Command, w *queueflags.WorkerSettings) string {
 	args := []string{"--decide"}
+	if len(w.Operations) == 0 {
+		args = append(args, "-o", "OPERATION")
+	}
 	for _, name := range w.Operations {
 		args = append(args, "-o", name)
 	}
