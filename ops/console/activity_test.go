@@ -153,7 +153,7 @@ func TestTimelineShowsEveryAttemptEvenAfterRecordIsDeleted(t *testing.T) {
 		p := w.OpenPage("activity").WantHTML("An earlier attempt: bank").WantAbsent("<code>IncludeDetails")
 		p.Get("activity?q=12.50").WantHTML("payout-1").WantAbsent("hash:")
 		p.Get("activity?state=retryable").WantHTML("payout-1").Get("activity?state=failed").WantAbsent("payout-1")
-		p.Click("payout-1").WantHTML("Hash in logs").WantAbsent("set IncludeDetails").WantHTML(story...)
+		p.Click("payout-1").WantHTML("Search logs for").WantAbsent("set IncludeDetails").WantHTML(story...)
 		w.Store.Delete(key)
 		p.Click("payout-1").WantHTML("The store has no record").WantHTML(story...)
 		w.OpenPage(operation("order-17")).WantHTML("set IncludeDetails")
