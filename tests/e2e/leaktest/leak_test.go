@@ -153,7 +153,8 @@ func useWebIdentity(t *testing.T, _ *consumer.Config) {
 func TestLocaltestLeavesNoGoroutines(t *testing.T) {
 	basetest.SkipIfShort(t)
 	for name, c := range map[string]struct{ inProcess, useConfiguredStore bool }{
-		"with an endpoint": {}, "with the configured store": {useConfiguredStore: true}, "in-process": {inProcess: true},
+		"with an endpoint": {}, "with the configured store": {useConfiguredStore: true},
+		"in-process": {inProcess: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			startAWS(t)
