@@ -5,6 +5,7 @@ package sendbatch
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/claimonce/claimonce/internal/broker/attrtext"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
@@ -37,11 +38,24 @@ func IsReserved(batch store.OutboxBatch, name string) bool {
 	}, func(reserved string) bool { return strings.EqualFold(reserved, name) })
 }
 
-// SetAttributes calls set for each attribute that a sender adds to m. It leaves out the empty ones.
-func SetAttributes(batch store.OutboxBatch, m *store.OutboxMessage, set func(name, value string)) {
+// A Stamper provides the attributes that a sender adds to the messages of a batch.
+type Stamper struct {
+	Batch store.OutboxBatch
+
+	// Most messages of a batch have the same creation time, so it is formatted once.
+	createdAt     time.Time
+	createdAtText string
+}
+
+// Stamp calls set for each of m's attributes. It leaves out the empty ones.
+func (s *Stamper) Stamp(m *store.OutboxMessage, set func(name, value string)) {
+	batch := &s.Batch
 	var createdAt, replayed string
 	if !m.CreatedAt.IsZero() {
-		createdAt = dlqmeta.FormatTime(m.CreatedAt)
+		if !m.CreatedAt.Equal(s.createdAt) {
+			s.createdAt, s.createdAtText = m.CreatedAt, dlqmeta.FormatTime(m.CreatedAt)
+		}
+		createdAt = s.createdAtText
 	}
 	if batch.Replayed {
 		replayed = "true"

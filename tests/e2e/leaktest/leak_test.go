@@ -22,6 +22,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
@@ -100,6 +101,18 @@ func TestRunLeavesNoGoroutinesWithTheUsersAWSConfig(t *testing.T) {
 	basetest.Must(t, err)
 	cfg.Store, err = dynamo.New(dynamodb.NewFromConfig(awsCfg), stack.Table, dynamo.Config{})
 	basetest.Must(t, err)
+	wantNoLeakAfterOneJob(t, stack, "k", cfg)
+}
+
+func TestRunLeavesNoGoroutinesAfterSendingAnOutboxMessage(t *testing.T) {
+	basetest.SkipIfShort(t)
+	startAWS(t)
+	stack, receiver := localtest.New(t), localtest.New(t)
+	cfg := jobConfig(stack)
+	cfg.Dedupe.Sender = sqs.NewSender(sqs.SenderConfig{})
+	cfg.Handler = consumer.JSON(func(ctx context.Context, op *dedupe.Operation, _ int) (int, error) {
+		return 0, outbox.Send(ctx, op, dedupe.OutboxMessage{To: receiver.QueueURL, Body: []byte("1")})
+	})
 	wantNoLeakAfterOneJob(t, stack, "k", cfg)
 }
 
