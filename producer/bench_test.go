@@ -42,7 +42,8 @@ func BenchmarkEnqueue(b *testing.B) {
 				b.Fatal(err)
 			}
 			defer client.Close()
-			compare(b, openTopic(b, brokers, topic), jobs, func() error { return produceByHand(b.Context(), client, jobs) })
+			byHand := func() error { return produceByHand(b.Context(), client, jobs) }
+			compare(b, openTopic(b, brokers, topic), jobs, byHand)
 		})
 	}
 }
@@ -98,7 +99,8 @@ func produceByHand(ctx context.Context, client *kgo.Client, jobs []producer.Job[
 	for i, job := range jobs {
 		body, _ := json.Marshal(job.Body) // An Invoice can always be encoded.
 		records[i] = &kgo.Record{Key: []byte(job.Key), Value: body, Headers: []kgo.RecordHeader{
-			{Key: queue.DefaultKeyAttribute, Value: []byte(job.Key)}, {Key: queue.DefaultCreatedAtAttribute, Value: now},
+			{Key: queue.DefaultKeyAttribute, Value: []byte(job.Key)},
+			{Key: queue.DefaultCreatedAtAttribute, Value: now},
 		}}
 	}
 	return client.ProduceSync(ctx, records...).FirstErr()

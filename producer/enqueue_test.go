@@ -51,7 +51,8 @@ func TestInvalidJobStopsTheWholeCall(t *testing.T) {
 		"invalid body": {producer.Job[any]{Key: "b", Body: func() {}}, nil, "encode the Body"},
 	} {
 		var sent []store.OutboxMessage
-		err := producer.Enqueue(t.Context(), recordingSender(&sent), "jobs", producer.Job[any]{Key: "a", Body: 1}, c.job)
+		valid := producer.Job[any]{Key: "a", Body: 1}
+		err := producer.Enqueue(t.Context(), recordingSender(&sent), "jobs", valid, c.job)
 		wantError(t, err, "nothing was enqueued", "job 2 of 2", c.text)
 		if len(sent) > 0 || c.want != nil && !errors.Is(err, c.want) {
 			t.Errorf("%s: got %d messages and %v, want none and %v", name, len(sent), err, c.want)

@@ -23,6 +23,7 @@ const configurationPage = "../../docs/configuration.md"
 var notConfiguration = []string{
 	// per-call arguments
 	"admin.BatchOptions", "admin.ExhaustedFilter", "admin.KeyList", "compare.Statement", "store.OutboxMessage",
+	"producer.Job",
 	// test kits
 	"adaptertest.Harness", "storetest.Harness", "awstest.Fault",
 }
