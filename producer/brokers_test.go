@@ -57,6 +57,7 @@ func TestOversizedJobStopsTheWholeCall(t *testing.T) {
 		jobs[24].Body.To = strings.Repeat("a", 1<<20)
 		err := producer.Enqueue(t.Context(), b.sender, b.to, jobs...)
 		wantError(t, err, "nothing was enqueued", "25 of 30", "send a reference")
+		basetest.WantEqual(t, "blames the configuration", errors.Is(err, dedupe.ErrMisconfigured), false)
 		basetest.Must(t, producer.Enqueue(t.Context(), b.sender, b.to, jobs[29]))
 		basetest.WantEqual(t, "invoices", fmt.Sprint(b.work(t, 1, consumer.TenantSource{})), "map[:[29]]")
 	})

@@ -1,14 +1,18 @@
-// Package sendbatch holds what the SQS and Kafka senders share: the attributes of a message, and how a list of messages
-// is divided into requests.
+// Package sendbatch holds what the SQS and Kafka senders share: the attributes of a message, the validation of a batch,
+// and how it is divided into requests.
 package sendbatch
 
 import (
+	"errors"
+	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/broker/attrtext"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
+	"github.com/claimonce/claimonce/internal/configcheck"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -72,4 +76,30 @@ func (s *Stamper) Stamp(m *store.OutboxMessage, set func(name, value string)) {
 			set(a.name, a.value)
 		}
 	}
+}
+
+// Validate checks each message of batch and each destination, and describes the first message that has problems.
+func Validate(
+	batch store.OutboxBatch, checkDestination func(p *configcheck.Problems, to string),
+	checkMessage func(*configcheck.Problems, store.OutboxBatch, *store.OutboxMessage),
+) error {
+	var p configcheck.Problems
+	for i := range batch.Messages {
+		m := &batch.Messages[i]
+		if i == 0 || m.To != batch.Messages[i-1].To {
+			checkDestination(&p, m.To)
+		}
+		// A producer can leave out one bad job, whereas a handler would create the same message on every attempt.
+		isMisconfigured := len(p) > 0 || IsStored(batch)
+		checkMessage(&p, batch, m)
+		if len(p) == 0 {
+			continue
+		}
+		err := errors.Join(p...)
+		if isMisconfigured {
+			err = fmt.Errorf("%w: %w", queue.ErrMisconfigured, err)
+		}
+		return fmt.Errorf("message %d of %d to %s: %w", i+1, len(batch.Messages), path.Base(m.To), err)
+	}
+	return nil
 }
