@@ -49,7 +49,7 @@ func TestBurstInOrderedGroupsPagesOnlyIfMessagesWaitBehindIt(t *testing.T) {
 			e.cfg.Source = withCapabilities{e.source, func(caps *queue.Capabilities) {
 				caps.Check = func(ctx context.Context) error {
 					if q := backlogcheck.From(ctx); q != nil {
-						q.NothingWaits = e.source.UnsettledCount() <= q.Unknown
+						q.NothingWaits = e.source.UnsettledCount() == q.Unknown
 					}
 					return nil
 				}

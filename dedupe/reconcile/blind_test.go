@@ -225,3 +225,37 @@ func TestVoidIsNeverCalledForASample(t *testing.T) {
 		basetest.WantEqual(t, "voided another", strings.Contains(fmt.Sprint(s.searched), "other"), false)
 	})
 }
+
+func TestSamplesLeaveARateLimitedSearchToThePayment(t *testing.T) {
+	t.Parallel()
+	withSampledService(t, func(s *sampledService) {
+		var nextAllowed time.Time
+		s.recovery = reconcile.Lookup(2*time.Minute, func(_ context.Context, q reconcile.Query) (string, bool, error) {
+			if time.Now().Before(nextAllowed) {
+				return "", false, errBankDown
+			}
+			nextAllowed = time.Now().Add(time.Second)
+			return "id", q.OperationKey.ID > "other-1", nil // The oldest sample was reversed.
+		})
+		s.payOthers(5)
+		s.retry("lost", 61*time.Minute, false)
+		nextAllowed = time.Now().Add(20 * time.Minute) // The time between lookups grows meanwhile.
+		s.retry("lost", 3*time.Hour, false)
+		s.want("lost", 1, false)
+	})
+}
+
+// A process that has just started has only young samples, which a lagging search need not show yet.
+func TestYoungSamplesThatAreMissingHoldAPaymentAndPageOnlyIfTheyStayMissing(t *testing.T) {
+	t.Parallel()
+	for lag, isPaged := range map[time.Duration]bool{8 * time.Minute: false, 40 * time.Minute: true} {
+		withSampledService(t, func(s *sampledService) {
+			s.search = func(_ string, age time.Duration) (bool, error) { return age >= lag, nil }
+			s.retry("lost", 57*time.Minute, false)
+			s.retry("lost", lag-time.Minute, true)
+			basetest.WantEqual(t, "payments before the samples show", len(s.paidAt["lost"]), 0)
+			s.retry("lost", 13*time.Minute, true)
+			s.want("lost", 1, isPaged)
+		})
+	}
+}
