@@ -144,7 +144,7 @@ func TestTheConsoleShowsAQueueWithSeveralOperationsOnce(t *testing.T) {
 		s.exhaustReceives()
 		s.console("--decide -o refund -o mail --queue refunds", func(b consoletest.BrowserPage) {
 			b.Get("").WantText(" 2 dead letters")
-			previewRedrive(b).Submit("Apply to all 2", "reason=fixed", "count=2").WantHTML("2 done")
+			previewRedrive(b).Submit("Redrive all 2", "reason=fixed", "count=2").WantHTML("2 done")
 		})
 		basetest.WantEqual(s.t, "dead letters", s.dlqDepth(), 0)
 	})

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-const applyToFirst = "Apply to the first one, then ask again"
+const applyToFirst = "Resolve the first one, then ask again"
 
 func TestBackAfterADecisionSaysAlreadyDecided(t *testing.T) {
 	t.Parallel()
@@ -39,8 +39,8 @@ func TestAWorkersChangeIsNotCalledADecision(t *testing.T) {
 func TestBulkPreviewSurvivesAReloadAndAThemeSwitch(t *testing.T) {
 	withConsole(t, func(_ *testing.T, w *testEnv) {
 		w.AddUnknownRefunds("a")
-		p := w.OpenPage("").Submit(allDone).Reload().Submit("Dark").WantHTML("Apply to all 2")
-		p = p.Submit("Apply to all 2", "reason=listed").Reload().Submit("Dark")
+		p := w.OpenPage("").Submit(allDone).Reload().Submit("Dark").WantHTML("Resolve all 2")
+		p = p.Submit("Resolve all 2", "reason=listed").Reload().Submit("Dark")
 		p.WantHTML("type the number", `value="listed"`).Submit(applyToFirst).WantHTML("1 done")
 		p.Reload().WantHTML("ann decided", "Resolve").WantAbsent("Nothing has been changed")
 	})

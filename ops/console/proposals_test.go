@@ -140,3 +140,41 @@ func TestProposingARedriveNeverApprovesAnUnseenProposal(t *testing.T) {
 		preview.WantHTML("proposals have changed", "Approve and redrive")
 	}, requireApproval)
 }
+
+// disputeRedrive makes the safe redrive of order-17 need approval, by proposing something else for it.
+func disputeRedrive(w *testEnv) {
+	w.EditRecord("order-17", func(r *store.Record) {
+		inDoubt(r)
+		r.UnknownEffect, r.Retry.FirstAttemptAt = store.UnknownEffectNone, time.Now()
+	})
+	openAs(w, "ann").
+		Click("The provider confirms that nothing took effect, and that a retry needs a new downstream key").
+		Submit("Propose", "reason=cached")
+}
+
+func TestButtonsSayWhichRowsAreRedrivenAndWhichAreProposed(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		w.AddUnknownRefunds("order-18")
+		w.EditRecord("order-18", exhausted)
+		disputeRedrive(w)
+		w.Queue.AddDeadLetters("order-18", "order-17")
+		receiveDeadLetters(w).AsUser("bob").Submit("Preview the redrive").WantAbsent("Propose all").
+			WantHTML("order-18", ">Redrive<", "order-17", ">Propose<", ">Redrive the first one, then ask again<").
+			Submit("Redrive 1, propose 1", "reason=fixed").WantHTML("1 done, 1 proposed")
+		wantSent(t, w, "[order-18]")
+	}, requireApproval)
+}
+
+func TestProposeButtonNeverActsOnceTheDisputeHasEnded(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		disputeRedrive(w)
+		w.Queue.AddDeadLetters("order-17")
+		redrive := receiveDeadLetters(w).AsUser("bob").Submit("Preview the redrive")
+		terminate := openAs(w, "bob").Click("The operation is no longer needed")
+		openAs(w, "ann").Submit("Withdraw")
+		redrive.Submit("Propose", "reason=fixed").WantHTML("proposals have changed", ">Redrive<")
+		terminate.Submit("Propose", "reason=old").WantHTML("proposals have changed", ">Terminate<")
+		wantSent(t, w, "[]")
+		w.WantState(store.StateRetryable, "order-17")
+	}, requireApproval)
+}

@@ -50,7 +50,7 @@ func TestRedriveSendsUnrelatedDeadLettersConcurrently(t *testing.T) {
 	withConsole(t, func(t *testing.T, w *testEnv) {
 		ids := addNumberedDeadLetters(w, 32)
 		preview, start := previewRedrive(w), time.Now()
-		report := preview.Submit("Apply to all 32", "reason=fixed", "count=32").WantHTML("32 done")
+		report := preview.Submit("Redrive all 32", "reason=fixed", "count=32").WantHTML("32 done")
 		basetest.WantEqual(t, "duration", time.Since(start), 2*time.Second)
 		basetest.WantEqual(t, "redriven", fmt.Sprint(slices.Sorted(slices.Values(w.Queue.Sent))), fmt.Sprint(ids))
 		byPosition := func(a, b string) int { return strings.Index(report.Body, a) - strings.Index(report.Body, b) }
@@ -62,12 +62,12 @@ func TestConcurrentRedriveStopsAtAnErrorAndOffersTheRest(t *testing.T) {
 	withConsole(t, func(t *testing.T, w *testEnv) {
 		addNumberedDeadLetters(w, 20)
 		w.Queue.SendErr = consoletest.ErrDown
-		report := previewRedrive(w).Submit("Apply to all 20", "reason=fixed", "count=20").
+		report := previewRedrive(w).Submit("Redrive all 20", "reason=fixed", "count=20").
 			WantHTML("16 error", "4 left")
 		w.Queue.SendErr = nil
-		report.Submit("Preview the rest").Submit("Apply to all 4", "count=4").WantHTML("4 done")
+		report.Submit("Preview the rest").Submit("Redrive all 4", "count=4").WantHTML("4 done")
 		w.OpenPage("deadletters").Submit("Preview the redrive").
-			Submit("Apply to all 16", "reason=fixed", "count=16").WantHTML("16 done")
+			Submit("Redrive all 16", "reason=fixed", "count=16").WantHTML("16 done")
 		basetest.WantEqual(t, "redriven", len(w.Queue.Sent), 20)
 	}, withSlowQueue)
 }
@@ -77,7 +77,7 @@ func TestRedriveKeepsOrderWithinAGroupAndPassesAChangedRecord(t *testing.T) {
 		w.Queue.AddDeadLetters("a", "changed", "b", "c")
 		preview := previewRedrive(w)
 		w.AddUnknownRefunds("changed")
-		preview.Submit("Apply to all 4", "reason=fixed", "count=4").WantHTML("3 done, 1 skipped")
+		preview.Submit("Redrive all 4", "reason=fixed", "count=4").WantHTML("3 done, 1 skipped")
 		wantSent(t, w, "[a b c]")
 	}, withSlowQueue, onReceive(func(m *queue.Message) { m.Group = "account-1" }))
 }
@@ -98,7 +98,7 @@ func TestEachApprovedRedriveIsAuditedWithItsOwnProposal(t *testing.T) {
 			return nil
 		}
 		w.NewTab("bob", consoletest.AllPermissions).Get("deadletters").Submit("Preview the redrive").
-			Submit("Apply to all 2", "reason=checked", "count=2").WantHTML("2 done")
+			Submit("Approve and redrive all 2", "reason=checked", "count=2").WantHTML("2 done")
 		for _, id := range []string{"a", "b"} {
 			got := reasons[consoletest.RefundKey(id).Hash()]
 			if !strings.HasPrefix(got, "checked (") || !strings.Contains(got, "ticket-"+id) {

@@ -113,3 +113,24 @@ test('approval', async (t) => {
     await see(lee, 'claimonce discard -o refund --queue refunds --message-id', 'discard');
   });
 });
+
+test('proposals', async (t) => {
+  const browser = await launch(t);
+  const [, ...urls] = await start(t, './examples/oncall', ['-approval'], /(http:\S+)\s+(http:\S+)/);
+  const kim = await open(t, browser, urls[0], { viewport });
+  const lee = await open(t, browser, urls[1], { viewport });
+
+  await t.test('a button says which dead letters it redrives and which it proposes', async () => {
+    await link(kim, 'order-20').click();
+    await link(kim, 'new downstream key').click();
+    await confirm(kim, 'Propose', 'the provider replays its error');
+    await poll(lee, 'refund', 'order-20');
+    if (!(await link(lee, 'order-18').isVisible())) await poll(lee, 'refund', 'order-18');
+    for (const id of ['order-18', 'order-20']) await lee.getByLabel(`Select ${id}`).check();
+    await button(lee, 'Preview the redrive').click();
+    await see(lee, 'Redrive 1, propose 1', 'mixed');
+    assert.equal(await button(lee, 'Propose all').count(), 0);
+    await confirm(lee, 'Redrive 1, propose 1', 'the provider is back');
+    await see(lee, '1 done, 1 proposed', 'mixed-report');
+  });
+});
