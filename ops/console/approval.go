@@ -160,7 +160,7 @@ func (req authorizedRequest) checkApproval(p approvalProposal, proposals proposa
 func (c *Console) approveProposal(ctx context.Context, req authorizedRequest) (pageResponse, error) {
 	p, err := c.proposals.closeOnce(req.formValue("hash"), req.formValue("proposal"),
 		func(p approvalProposal, proposals proposalList) (string, error) {
-			return "approved, but not applied", req.checkApproval(p, proposals) // Applying it removes the proposal.
+			return fateDuringApproval(req.Name), req.checkApproval(p, proposals)
 		})
 	if err != nil {
 		return pageResponse{}, err
@@ -169,6 +169,8 @@ func (c *Console) approveProposal(ctx context.Context, req authorizedRequest) (p
 	result := c.writeDecision(ctx, p.DecisionPlan, p.Decision)
 	if result.Tone == toneBad {
 		c.proposals.reopen(p)
+	} else { // If the decision was applied, the proposal is gone.
+		c.proposals.changeFate(p, "approved by "+req.Name+", but not applied")
 	}
 	return c.storeReportAndRedirect(actionReport{
 		By: p.By, Results: []rowActionResult{result}, Form: actionConfirmationForm{Title: p.Title},
@@ -195,6 +197,13 @@ func (c *Console) rejectProposal(ctx context.Context, req authorizedRequest) (pa
 func (c *Console) closeProposal(
 	ctx context.Context, req authorizedRequest, event string, fateOf func(approvalProposal) (string, error),
 ) (pageResponse, error) {
+	// An approved redrive stays open until its message is sent, so wait for it rather than report that it was stopped.
+	list, _ := c.proposals.lists.get(req.formValue("hash"))
+	if i := list.indexOf(req.formValue("proposal")); i >= 0 && list[i].Action == triage.ActionRedrive {
+		dlq := c.dlqBatches[list[i].Queue]
+		dlq.mu.Lock()
+		defer dlq.mu.Unlock()
+	}
 	reason := req.formValue("reason")
 	p, err := c.proposals.closeOnce(req.formValue("hash"), req.formValue("proposal"),
 		func(p approvalProposal, _ proposalList) (string, error) {

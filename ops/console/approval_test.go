@@ -100,3 +100,51 @@ func TestOverviewTabsShareTheReadsForProposals(t *testing.T) {
 		basetest.WantEqual(t, "loads", w.Store.Loads.Load(), 0)
 	}, requireApproval)
 }
+
+func TestClosingAnApprovedProposalSaysWhoApprovedItAndWhatFollows(t *testing.T) {
+	const goingAhead = "The operation is going ahead"
+	t.Parallel()
+	for name, c := range map[string]struct {
+		propose      func(*testEnv) consoletest.BrowserPage
+		author, want string
+	}{
+		"retry":   {proposeRetry, "bob", goingAhead},
+		"resolve": {proposePaid, "ann", "The decision has been applied"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withConsole(t, func(t *testing.T, w *testEnv) {
+				c.propose(w)
+				author, critic := openAs(w, c.author), openAs(w, "dee")
+				openAs(w, "cy").Submit("Approve")
+				for _, p := range []consoletest.BrowserPage{
+					author.Submit("Withdraw"), critic.Submit("Reject", "reason=wrong"), critic.Submit("Approve"),
+				} {
+					basetest.WantEqual(t, "status", p.Status, http.StatusConflict)
+					p.WantHTML("approved by cy", c.want).Click("Open the operation").WantHTML("<h1>order-17")
+				}
+			}, requireApproval)
+		})
+	}
+}
+
+func TestWithdrawingARedriveThatWasApprovedSaysThatItIsGoingAhead(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		w.EditRecord("order-17", inDoubt)
+		w.Queue.AddDeadLetters("order-17")
+		previewRedrive(w).Submit("Propose", "reason=fixed")
+		author := openAs(w, "ann")
+		w.NewTab("cy", consoletest.AllPermissions).Get("deadletters").Submit("Preview the redrive").
+			Submit("Approve and redrive", "reason=checked")
+		author.Submit("Withdraw").WantHTML("approved by cy", "is going ahead", "Open the operation")
+		wantSent(t, w, "[order-17]")
+	}, requireApproval)
+}
+
+func TestClosingARejectedProposalSaysWhoRejectedIt(t *testing.T) {
+	withConsole(t, func(_ *testing.T, w *testEnv) {
+		proposeRetry(w)
+		author := openAs(w, "bob")
+		openAs(w, "cy").Submit("Reject", "reason=it is pending")
+		author.Submit("Withdraw").WantHTML("rejected by cy", "it is pending").WantAbsent("going ahead")
+	}, requireApproval)
+}

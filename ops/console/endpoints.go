@@ -134,6 +134,12 @@ func (c *Console) errorPage(ctx context.Context, err error) pageResponse {
 	p := pageResponse{template: "error", Title: "That did not work", status: http.StatusBadGateway, Data: err.Error()}
 	if statusErr, ok := errors.AsType[httpStatusError](err); ok {
 		p.status = statusErr.status
+	} else if closed, ok := errors.AsType[closedProposalError](err); ok {
+		p.status = http.StatusConflict
+		p.Title = "The proposal is no longer open"
+		if key, ok := c.keysByHash.get(closed.keyHash); ok {
+			p.OperationURL = operationURL(key)
+		}
 	} else if errors.Is(err, triage.ErrNotFound) {
 		p.status = http.StatusNotFound
 		p.Title = "No record was found"
@@ -154,6 +160,8 @@ type pageResponse struct {
 	Notice   string // a warning to show above the page
 	status   int    // default 200
 	getURL   string // if the page can answer a POST, the URL that shows it without repeating the POST
+
+	OperationURL string // the operation that an error page is about, or ""
 
 	redirectTo string
 	theme      string // if set, saved in the theme cookie

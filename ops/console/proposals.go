@@ -3,7 +3,6 @@ package console
 import (
 	"crypto/rand"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -26,10 +25,10 @@ const (
 type approvalProposal struct {
 	triage.Decision
 	triage.DecisionPlan
-	ID, Title string
-	At        time.Time
-	MessageID string // the dead letter of a redrive
-	closedAs  string // how and why it was closed, such as "withdrawn"; empty if it is open or has merely expired
+	ID, Title        string
+	At               time.Time
+	Queue, MessageID string // the dead letter of a redrive
+	closedAs         string // how and why it was closed, such as "withdrawn"; empty if it is open or has merely expired
 }
 
 // Fate returns how the proposal was closed, or "" if it is open.
@@ -107,6 +106,8 @@ func (l proposalList) newestID() string {
 type proposalBook struct {
 	mu    sync.Mutex                 // serializes updates
 	lists boundedCache[proposalList] // keyed by key hash; a stored list is never modified
+	// approved holds the proposals that have been applied, by ID, to answer an operator who reviews one too late.
+	approved boundedCache[approvalProposal]
 }
 
 func (b *proposalBook) of(key dedupe.Key) proposalList {
@@ -147,7 +148,21 @@ func (b *proposalBook) add(p approvalProposal) proposalList {
 	return list.open().contradicting(p.Decision)
 }
 
-// remove forgets proposals that a decision or a redrive has settled.
+// fateDuringApproval is a proposal's fate while its decision is being written.
+func fateDuringApproval(approver string) string { return "being approved by " + approver }
+
+// settle removes the proposals that dec has settled, and remembers those that it has approved.
+func (b *proposalBook) settle(key dedupe.Key, settled proposalList, dec triage.Decision) {
+	for _, p := range settled {
+		if (p.isOpen() || p.closedAs == fateDuringApproval(dec.By.Name)) && !p.contradicts(dec) {
+			p.closedAs = "approved by " + dec.By.Name
+			b.approved.put(p.ID, p)
+		}
+	}
+	b.remove(key, settled)
+}
+
+// remove forgets proposals that a decision, a redrive or the operation's completion has settled.
 func (b *proposalBook) remove(key dedupe.Key, settled proposalList) {
 	if len(settled) == 0 { // Storing an empty list could evict another operation's proposals.
 		return
@@ -170,9 +185,7 @@ func (b *proposalBook) closeOnce(
 	list, _ := b.lists.get(hash)
 	i := list.indexOf(id)
 	if i < 0 || !list[i].isOpen() {
-		return approvalProposal{}, httpStatusError{
-			http.StatusConflict, "This proposal has expired, was reviewed or replaced, or its operation has completed.",
-		}
+		return approvalProposal{}, closedProposalError{hash, b.explainClosed(list, id)}
 	}
 	fate, err := review(list[i], list)
 	if err == nil {
@@ -181,11 +194,36 @@ func (b *proposalBook) closeOnce(
 	return list[i], err
 }
 
+// A closedProposalError means that an operator reviewed a proposal that is no longer open.
+type closedProposalError struct{ keyHash, text string }
+
+func (e closedProposalError) Error() string { return e.text }
+
+// explainClosed says what became of a proposal that is not open. list holds its operation's proposals.
+func (b *proposalBook) explainClosed(list proposalList, id string) string {
+	const tooLate = "Your click changed nothing, because "
+	p, isApproved := b.approved.get(id)
+	switch i := list.indexOf(id); {
+	case isApproved && (p.Action == triage.ActionRedrive || p.After.State == store.StateRetryable):
+		return tooLate + "the proposal was " + p.Fate() + ". The operation is going ahead and may already have paid, " +
+			"so don't pay by hand."
+	case isApproved:
+		return tooLate + "the proposal was " + p.Fate() + ". The decision has been applied."
+	case i >= 0:
+		return tooLate + "the proposal is closed (" + list[i].Fate() + ")."
+	}
+	return tooLate + "the operation has been decided or has completed, or the console has restarted. " +
+		"Check the operation's state before you do anything else."
+}
+
 // reopen undoes closeOnce after an error, so that the review can be retried.
-func (b *proposalBook) reopen(p approvalProposal) {
+func (b *proposalBook) reopen(p approvalProposal) { b.changeFate(p, "") }
+
+// changeFate does nothing if the proposal has been removed.
+func (b *proposalBook) changeFate(p approvalProposal, fate string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.setFate(p, "")
+	b.setFate(p, fate)
 }
 
 // setFate requires the caller to hold b.mu.

@@ -133,4 +133,21 @@ test('proposals', async (t) => {
     await confirm(lee, 'Redrive 1, propose 1', 'the provider is back');
     await see(lee, '1 done, 1 proposed', 'mixed-report');
   });
+
+  await t.test('withdrawing a proposal that was just approved says that the payment is going ahead', async () => {
+    await link(kim, 'Overview').click();
+    await link(kim, 'order-17').click();
+    await link(kim, 'had no effect and should run again').click();
+    await confirm(kim, 'Propose', 'the dashboard does not show it');
+    await link(kim, 'order-17').click();
+    await see(kim, 'A second operator must approve', 'waiting');
+    await link(lee, 'Overview').click();
+    await link(lee, 'order-17').click();
+    await button(lee, 'Approve').click();
+    await lee.getByRole('heading', { name: 'Done' }).waitFor();
+    await button(kim, 'Withdraw').click();
+    await see(kim, /approved by lee.*is going ahead/, 'too-late');
+    await link(kim, 'Open the operation').click();
+    await kim.getByRole('heading', { name: 'order-17' }).waitFor();
+  });
 });
