@@ -179,7 +179,7 @@ func (c *Console) approveProposal(ctx context.Context, req authorizedRequest) (p
 
 // withdrawProposal needs no permission of its own, because the user had the one that was needed to make the proposal.
 func (c *Console) withdrawProposal(ctx context.Context, req authorizedRequest) (pageResponse, error) {
-	return c.closeProposal(ctx, req, eventWithdraw, func(p approvalProposal) (string, error) {
+	return c.closeProposal(ctx, req, eventWithdraw, "Withdrawn", func(p approvalProposal) (string, error) {
 		if !p.IsProposedBy(req.Name) {
 			return "", httpStatusError{http.StatusForbidden, "You can withdraw only your own proposal."}
 		}
@@ -188,14 +188,18 @@ func (c *Console) withdrawProposal(ctx context.Context, req authorizedRequest) (
 }
 
 func (c *Console) rejectProposal(ctx context.Context, req authorizedRequest) (pageResponse, error) {
-	return c.closeProposal(ctx, req, eventReject, func(approvalProposal) (string, error) {
+	return c.closeProposal(ctx, req, eventReject, "Rejected", func(approvalProposal) (string, error) {
+		if req.formValue("reason") == "" {
+			return "", httpStatusError{http.StatusBadRequest, "Give a reason. The proposal is still open."}
+		}
 		return "rejected by " + req.Name, nil
 	})
 }
 
 // closeProposal closes a proposal without applying it, unless fateOf returns an error, and audits that as event.
+// It redirects to a report with the given heading.
 func (c *Console) closeProposal(
-	ctx context.Context, req authorizedRequest, event string, fateOf func(approvalProposal) (string, error),
+	ctx context.Context, req authorizedRequest, event, heading string, fateOf func(approvalProposal) (string, error),
 ) (pageResponse, error) {
 	// An approved redrive stays open until its message is sent, so wait for it rather than report that it was stopped.
 	list, _ := c.proposals.lists.get(req.formValue("hash"))
@@ -221,8 +225,7 @@ func (c *Console) closeProposal(
 		c.proposals.reopen(p)
 		return pageResponse{}, err
 	}
-	if p.Before.State == store.StateAbsent { // The operation has no page.
-		return pageResponse{redirectTo: "./?back=" + backClosed}, nil
-	}
-	return pageResponse{redirectTo: operationURL(p.Before.Key)}, nil
+	const detail = "The proposal is closed, and the operation is unchanged."
+	result := rowActionResult{badge: badge{heading, toneGood}, Key: p.Before.Key, Detail: detail}
+	return c.storeReportAndRedirect(actionReport{By: by, Results: []rowActionResult{result}}), nil
 }

@@ -29,7 +29,7 @@ func TestProposalToRedriveWithoutARecordCanBeReadAndClosed(t *testing.T) {
 						Submit("Propose", "reason="+reason)
 					bob.Get("deadletters").Submit("Preview the redrive").WantHTML(reason, "Approve and redrive")
 					bob.Get("deadletters").Submit("Release messages")
-					user.Get("./").WantHTML(row, reason).Click(row).WantHTML(reason).Submit(button).
+					user.Get("./").WantHTML(row, reason).Click(row).WantHTML(reason).Submit(button, "reason=wrong").
 						WantText("The proposal is closed")
 					w.OpenPage("").WantAbsent("Waiting for approval")
 				}
@@ -146,5 +146,17 @@ func TestClosingARejectedProposalSaysWhoRejectedIt(t *testing.T) {
 		author := openAs(w, "bob")
 		openAs(w, "cy").Submit("Reject", "reason=it is pending")
 		author.Submit("Withdraw").WantHTML("rejected by cy", "it is pending").WantAbsent("going ahead")
+	}, requireApproval)
+}
+
+func TestRejectionNeedsAReasonAndClosingAProposalIsConfirmed(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		proposePaid(w)
+		p := openAs(w, "bob").WantHTML("<summary", "Reject…").Submit("Reject", "reason= ").WantHTML("Give a reason")
+		basetest.WantEqual(t, "status", p.Status, http.StatusBadRequest)
+		openAs(w, "bob").Submit("Reject", "reason=wrong").WantHTML("<h1>Rejected", "order-17", "is closed", "wrong")
+		proposePaid(w)
+		openAs(w, "ann").WantHTML("<summary", "Withdraw…").Submit("Withdraw").WantHTML("<h1>Withdrawn", "is closed")
+		w.WantState(store.StateUnknown, "order-17")
 	}, requireApproval)
 }

@@ -48,7 +48,7 @@ func TestApprovalFailsIfAConflictAroseAfterThePageWasLoaded(t *testing.T) {
 		approver := openAs(w, "cy")
 		proposePaid(w)
 		approver.Submit("Approve").WantHTML("Another proposal")
-		openAs(w, "bob").Submit("Reject")
+		openAs(w, "bob").Submit("Reject", "reason=wrong")
 		approver.Submit("Approve").WantHTML("Another proposal")
 		w.WantState(store.StateUnknown, "order-17")
 	}, requireApproval)
@@ -57,7 +57,7 @@ func TestApprovalFailsIfAConflictAroseAfterThePageWasLoaded(t *testing.T) {
 func TestApproverSeesAConflictingProposalThatIsClosed(t *testing.T) {
 	t.Parallel()
 	for fate, end := range map[string]func(*testEnv){
-		"rejected by bob": func(w *testEnv) { openAs(w, "bob").Submit("Reject") },
+		"rejected by bob": func(w *testEnv) { openAs(w, "bob").Submit("Reject", "reason=wrong") },
 		"expired":         func(*testEnv) { advanceTime(31 * time.Minute) },
 	} {
 		t.Run(fate, func(t *testing.T) {

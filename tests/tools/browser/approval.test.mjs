@@ -58,13 +58,20 @@ test('approval', async (t) => {
     assert.ok(offset > 0, `the text starts ${offset} px to the right of its checkbox`);
   });
 
-  await t.test('Enter in the reason for a rejection does not approve the proposal', async () => {
+  await t.test('a rejection needs a confirmation and a reason, and Enter there does not approve', async () => {
     await kim.getByLabel("The provider's id").fill('re_71');
     await confirm(kim, 'Propose', 'the dashboard shows it');
     await link(lee, 'order-17').click();
     await see(lee, 'kim proposes', 'decision');
+    assert.ok(await button(lee, 'Reject').isHidden(), 'a rejection must take a second click');
+    await lee.getByText('Reject…').click();
+    await button(lee, 'Reject').click();
+    assert.ok(await lee.getByLabel('What is wrong').evaluate((input) => input.validity.valueMissing));
+    await see(lee, 'kim proposes', 'reject');
     await lee.getByLabel('What is wrong').fill('the id is re_17');
     await lee.keyboard.press('Enter');
+    await lee.getByRole('heading', { name: 'Rejected' }).waitFor();
+    await link(lee, 'order-17').click();
     await see(lee, 'Rejected a proposal', 'rejected');
     assert.equal(await lee.locator('.heading .badge').first().textContent(), 'Unknown');
   });
@@ -77,8 +84,10 @@ test('approval', async (t) => {
     await see(kim, 'the worker may be fixed', 'overview');
     await link(kim, 'Dead letter without a key').click();
     await see(kim, 'A second operator must approve', 'keyless');
+    await kim.getByText('Withdraw…').click();
     await button(kim, 'Withdraw').click();
-    await kim.getByText('The proposal is closed').waitFor();
+    await kim.getByRole('heading', { name: 'Withdrawn' }).waitFor();
+    await see(kim, 'The proposal is closed', 'withdrawn');
 
     await previewKeyless(kim);
     await confirm(kim, 'Propose', 'the worker is fixed');
@@ -145,6 +154,7 @@ test('proposals', async (t) => {
     await link(lee, 'order-17').click();
     await button(lee, 'Approve').click();
     await lee.getByRole('heading', { name: 'Done' }).waitFor();
+    await kim.getByText('Withdraw…').click();
     await button(kim, 'Withdraw').click();
     await see(kim, /approved by lee.*is going ahead/, 'too-late');
     await link(kim, 'Open the operation').click();
