@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -113,13 +114,19 @@ func (c *Console) showProposals(ctx context.Context, req authorizedRequest) (pag
 	return pageResponse{template: "proposals", Title: cmp.Or(rec.Key.ID, "No key"), Data: p}, nil
 }
 
-// warnOfProposals adds a warning for each of an operation's proposals that contradicts dec.
-func (f *actionConfirmationForm) warnOfProposals(proposals proposalList, dec triage.Decision) {
-	for _, p := range proposals.contradicting(dec) {
+// warnOfProposals adds a warning for each of an operation's proposals that next would replace or contradict.
+func (f *actionConfirmationForm) warnOfProposals(proposals proposalList, next approvalProposal) {
+	for _, p := range proposals.filter(next.replaces) {
+		f.HasOwnProposal = true
+		f.addWarning(fmt.Sprintf("For %s, you proposed “%s” %s, because: “%s”.",
+			cmp.Or(p.Before.Key.ID, "this dead letter"), p.Title, formatAgo(p.At), p.By.Reason))
+	}
+	others := proposals.filter(func(p approvalProposal) bool { return !next.replaces(p) })
+	for _, p := range others.contradicting(next.Decision) {
 		f.addWarning(p.Summary())
 	}
-	if proposals.blocks(dec) {
-		f.addWarning("Unless that proposal is your own, yours will conflict with it, and neither can be approved.")
+	if others.blocks(next.Decision) {
+		f.addWarning("Your proposal will conflict with that one, and neither can be approved.")
 	}
 }
 

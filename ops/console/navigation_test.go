@@ -90,3 +90,24 @@ func TestEnterAppliesToAllRowsOnlyIfTheirNumberWasTyped(t *testing.T) {
 		w.WantState(store.StateCompleted, "order-17", "a", "b", "c")
 	})
 }
+
+func TestBackAfterProposingShowsTheProposalAndNoConflict(t *testing.T) {
+	t.Parallel()
+	for name, open := range map[string]func(*testEnv) consoletest.BrowserPage{
+		"decision": func(w *testEnv) consoletest.BrowserPage { return openAs(w, "ann").Click(allDone) },
+		"redrive": func(w *testEnv) consoletest.BrowserPage {
+			w.EditRecord("order-17", inDoubt)
+			w.Queue.AddDeadLetters("order-17")
+			return previewRedrive(w)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withConsole(t, func(_ *testing.T, w *testEnv) {
+				preview := open(w)
+				preview.Submit("Propose", "reason=asked the bank", "provider-id=re_91")
+				preview.Reload().WantHTML("You have already made a proposal", "you proposed", "asked the bank").
+					WantAbsent("Nothing has been changed").WantAbsent("conflict")
+			}, requireApproval)
+		})
+	}
+}

@@ -48,6 +48,12 @@ func (p approvalProposal) contradicts(dec triage.Decision) bool {
 	return p.Action != dec.Action || p.Step != dec.Step || p.ProviderID != dec.ProviderID
 }
 
+// replaces reports whether making p closes old, an earlier proposal for the same operation.
+func (p approvalProposal) replaces(old approvalProposal) bool {
+	sameSubject := old.contradicts(p.Decision) || old.MessageID == p.MessageID
+	return old.isOpen() && old.IsProposedBy(p.By.Name) && sameSubject
+}
+
 // Summary describes the proposal to an operator who is about to propose or approve something else.
 func (p approvalProposal) Summary() string {
 	if p.isOpen() {
@@ -135,8 +141,7 @@ func (b *proposalBook) add(p approvalProposal) proposalList {
 	p.At = time.Now()
 	list := slices.Clone(b.of(p.Before.Key))
 	for i, old := range list {
-		sameSubject := old.contradicts(p.Decision) || old.MessageID == p.MessageID
-		if old.isOpen() && old.IsProposedBy(p.By.Name) && sameSubject {
+		if p.replaces(old) {
 			list[i].closedAs = "replaced"
 		}
 	}

@@ -58,9 +58,15 @@ test('approval', async (t) => {
     assert.ok(offset > 0, `the text starts ${offset} px to the right of its checkbox`);
   });
 
-  await t.test('a rejection needs a confirmation and a reason, and Enter there does not approve', async () => {
+  await t.test('Back after proposing shows the proposal', async () => {
     await kim.getByLabel("The provider's id").fill('re_71');
     await confirm(kim, 'Propose', 'the dashboard shows it');
+    await kim.goBack();
+    await see(kim, 'You have already made a proposal', 'back');
+    assert.equal(await kim.getByText(/Nothing has been changed|conflict/).count(), 0);
+  });
+
+  await t.test('a rejection needs a confirmation and a reason, and Enter there does not approve', async () => {
     await link(lee, 'order-17').click();
     await see(lee, 'kim proposes', 'decision');
     assert.ok(await button(lee, 'Reject').isHidden(), 'a rejection must take a second click');
