@@ -132,7 +132,8 @@ func TestRowWithOnlyAKeyHashLinksToTimeline(t *testing.T) {
 		w.RunRefund("order-16", nil)
 		p := w.OpenPage("activity").WantAbsent("order-1")
 		p.Click("hash:"+consoletest.RefundKey("order-17").Hash()).WantHTML("<h1>order-17", "Ask the provider")
-		p.Click("hash:"+consoletest.RefundKey("order-16").Hash()).WantHTML("only the hash", "“pay-back”: completed").
+		p.Click("hash:"+consoletest.RefundKey("order-16").Hash()).
+			WantHTML("only the hash", "“pay-back” (outcome: completed)").
 			WantHTML("Find the record").WantAbsent("order-16").Click("Search by hash").WantHTML("Scan the table")
 	})
 }
@@ -146,9 +147,9 @@ func TestTimelineShowsEveryAttemptEvenAfterRecordIsDeleted(t *testing.T) {
 		advanceTime(time.Minute + 123*time.Millisecond)
 		payout.RunOnce(t.Context(), nil)
 		story := []string{
-			"12.50 <b>EUR", "Attempt 1", "“reserve”: completed", "“transfer”: tried, no effect",
+			"12.50 <b>EUR", "Attempt 1", "“reserve” (outcome: completed)", "“transfer” (outcome: tried, no effect)",
 			"bank: <closed>", "Attempt 2", "<span>2000-01-01T</span>00:01:00.123<span>Z</span>",
-			"“transfer”: completed", "“notify”: completed", "The operation completed",
+			"“transfer” (outcome: completed)", "“notify” (outcome: completed)", "The operation completed",
 		}
 		p := w.OpenPage("activity").WantHTML("An earlier attempt: bank").WantAbsent("<code>IncludeDetails")
 		p.Get("activity?q=12.50").WantHTML("payout-1").WantAbsent("hash:")
@@ -191,7 +192,7 @@ func TestTimelineKeepsStepsOfCrashedWorker(t *testing.T) {
 		w.RunRefund("order-18", nil)
 		w.Store.Delete(consoletest.RefundKey("order-18"))
 		w.OpenPage("activity").Click("hash:"+consoletest.RefundKey("order-18").Hash()).
-			WantHTML("“pay-back”: unknown", "lease had expired")
+			WantHTML("“pay-back” (outcome: unknown)", "lease had expired")
 	})
 }
 

@@ -48,7 +48,8 @@ test('activity', async (t) => {
       await link(page, 'order-16').click();
       await see(page, 'order-16', 'operation');
       assert.ok(await page.getByText('12.00 EUR').isVisible());
-      assert.match(await page.locator('.timeline').innerText(), /“credit-note”: completed.*“pay-back”: completed/s);
+      assert.match(await page.locator('.timeline').innerText(),
+        /“credit-note” \(outcome: completed\).*“pay-back” \(outcome: completed\)/s);
     });
   }
 });
