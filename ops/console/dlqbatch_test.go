@@ -177,3 +177,27 @@ func TestListSaysThatItHoldsOnlyOneOperationsDeadLetters(t *testing.T) {
 		}
 	}
 }
+
+// A countedQueue tells a poll how many dead letters there are, as the real brokers do.
+type countedQueue struct{ admin.Queue }
+
+func (q countedQueue) OpenRedriver(ctx context.Context) (*admin.Redriver, error) {
+	redriver, err := q.Queue.OpenRedriver(ctx)
+	redriver.Count = func(ctx context.Context) (int64, error) {
+		depth, err := q.Depth(ctx)
+		return depth.DeadLetters, err
+	}
+	return redriver, err
+}
+
+func TestFullListSaysHowToReachTheOtherDeadLetters(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		addNumberedDeadLetters(w, 60)
+		w.EditRecord("order-17", exhausted)
+		w.Queue.AddDeadLetters("order-17")
+		receiveDeadLetters(w).WantAbsent("order-17").
+			WantHTML("50 of about 61", "open its operation", "<code>claimonce redrive -o refund --queue refunds</code>")
+		w.OpenPage(operation("order-17")).Submit(findDeadLetter).Submit("Redrive", "reason=fixed")
+		wantSent(t, w, "[order-17]")
+	}, func(c *console.Config) { c.Client.Queues["refund"] = countedQueue{c.Client.Queues["refund"]} })
+}
