@@ -201,3 +201,12 @@ func TestFullListSaysHowToReachTheOtherDeadLetters(t *testing.T) {
 		wantSent(t, w, "[order-17]")
 	}, func(c *console.Config) { c.Client.Queues["refund"] = countedQueue{c.Client.Queues["refund"]} })
 }
+
+func TestFindingTheDeadLetterOfACompletedOperationSaysThatThereIsNothingToDo(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		report := w.OpenPage(operation("order-17")).Click(runAgain).Submit("Allow retry", "reason=not listed")
+		w.RunRefund("order-17", nil)
+		report.Submit("Find its dead letter").WantHTML("Nothing to do").WantAbsent("claimonce redrive")
+		basetest.WantEqual(t, "polls", w.Queue.Opens.Load(), 0)
+	})
+}
