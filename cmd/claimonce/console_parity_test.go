@@ -54,7 +54,7 @@ func TestDeniedRedriveNamesItsOwnPermissionsAndIsAudited(t *testing.T) {
 				h.server.Inject(awstest.FailBefore(call, 400, "AccessDenied"))
 				h.console("--decide -o refund --queue refunds", func(b consoletest.BrowserPage) {
 					previewRedrive(b).Submit("Redrive", "reason=fixed").WantHTML(want.err, permissions).
-						Click("Decisions").WantHTML(want.badge).WantAbsent("Started a redrive")
+						Click("Decisions").WantHTML(want.badge).WantAbsent("Redrove the message")
 				})
 			})
 		})

@@ -98,10 +98,10 @@ func TestDecisionsShowsThatARedriveFailed(t *testing.T) {
 				w.Queue.AddDeadLetters("a")
 				w.Queue.SendErr = err
 				preview := previewRedrive(w)
-				preview.Submit("Redrive", "reason=fixed").Click("Decisions").WantHTML(want).WantAbsent("Started")
+				preview.Submit("Redrive", "reason=fixed").Click("Decisions").WantHTML(want).WantAbsent("Redrove")
 				w.Queue.SendErr = nil
-				p := preview.Submit("Redrive", "reason=fixed").Click("Decisions").WantHTML("Started a redrive", want)
-				basetest.WantEqual(t, "redrives shown as started", strings.Count(p.Body, "Started"), 1)
+				p := preview.Submit("Redrive", "reason=fixed").Click("Decisions").WantHTML("Redrove the message", want)
+				basetest.WantEqual(t, "redrives shown as sent", strings.Count(p.Body, "Redrove"), 1)
 			})
 		})
 	}

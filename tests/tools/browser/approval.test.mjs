@@ -7,11 +7,23 @@ const viewport = { width: 320, height: 720 };
 const link = (page, name) => page.getByRole('link', { name }).first();
 const button = (page, name) => page.getByRole('button', { name });
 
+// overflowingTimes runs in the page, and returns the timestamps whose text crosses their card's right padding.
+function overflowingTimes() {
+  return [...document.querySelectorAll('.card time')].filter((time) => {
+    const card = time.closest('.card');
+    const text = new Range();
+    text.selectNodeContents(time);
+    const edge = card.getBoundingClientRect().right - parseFloat(getComputedStyle(card).paddingRight);
+    return text.getBoundingClientRect().right > edge + 1;
+  }).map((time) => time.textContent);
+}
+
 // see waits for a page that shows the text, and checks that it fits the window's width.
 async function see(page, text, name) {
   await page.getByText(text).first().waitFor();
   await page.waitForLoadState();
   assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), viewport.width);
+  assert.deepEqual(await page.evaluate(overflowingTimes), []);
   await screenshot(page, `approval-${name}`);
 }
 
@@ -102,7 +114,7 @@ test('approval', async (t) => {
     await confirm(lee, 'Approve and redrive', 'I read its body');
     await link(lee, 'Decisions').click();
     await see(lee, 'Withdrew a proposal', 'decisions');
-    assert.ok(await lee.getByText('Started a redrive').isVisible());
+    assert.ok(await lee.getByText('Redrove the message').isVisible());
   });
 
   await t.test("a poll adds to a colleague's dead letters instead of releasing them", async () => {
