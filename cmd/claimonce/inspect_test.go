@@ -292,3 +292,16 @@ func TestInspectShowsTheRecoveryOfTheLatestClaim(t *testing.T) {
 		h.wantText("inspect order-1 -o refund -t acme", "  SameKey\n")
 	})
 }
+
+func TestInspectShowsACompletedOperationsProviderIDOnlyWithResult(t *testing.T) {
+	withCLI(t, func(_ *testing.T, h *harness) {
+		h.env["CLAIMONCE_AUDIT_TABLE"] = "trail"
+		h.exec("table create", exitOK)
+		h.refund("order-1", "", errReset)
+		h.exec("resolve order-1 -o refund --skip-steps --provider-id refund_9001 --reason listed --yes", exitOK)
+		for _, line := range []string{"inspect order-1 -o refund", "inspect order-1 -o refund --json"} {
+			h.wantNoText(line, "refund_9001")
+			h.wantText(line+" --result", "refund_9001")
+		}
+	})
+}
