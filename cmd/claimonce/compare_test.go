@@ -239,3 +239,20 @@ func TestInconclusiveCompareSuggestsOnlyMissingFlags(t *testing.T) {
 		}
 	})
 }
+
+func TestCompareFirstDoubtsTheColumnsIfNothingMatched(t *testing.T) {
+	withRefunds(t, func(t *testing.T, h *harness, load func(text, value string)) {
+		const line, doubt = "compare -o refund - --paid Status=paid --reference Note" + twoDays, "No line matched"
+		load("id,Note,Status\n1,Refund,paid\n2,Refund,paid\n", "")
+		code, stdout, _ := h.run(line)
+		if code != exitDiscrepancies || !strings.HasPrefix(stdout, doubt) {
+			t.Errorf("got exit %d and\n%s\nwant discrepancies that begin with %q", code, stdout, doubt)
+		}
+		wantTexts(t, h.exec(line+" --json", exitDiscrepancies), doubt, "--reference Note", "--id id")
+
+		load("id,Note,Status\n1,KEY-a1,paid\n2,KEY-a1,paid\n", "")
+		if out := h.exec(line, exitDiscrepancies); strings.Contains(out, doubt) {
+			t.Errorf("got\n%s\nwant no doubt about a column that shows a duplicate", out)
+		}
+	})
+}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/shellword"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/ops/compare"
 )
@@ -51,6 +52,7 @@ func (c *compareCmd) newDiscrepancyJSON(d compare.Discrepancy) discrepancyJSON {
 // "No discrepancies" message.
 func (c *compareCmd) printComparison(result compare.Comparison, complete bool) error {
 	if c.asJSON {
+		c.warnIfNothingMatched(c.stderr, result)
 		c.printWhatWasCompared(c.stderr, result)
 		entries := slices.Clone(result.Discrepancies)
 		for _, d := range result.Unresolved {
@@ -59,6 +61,7 @@ func (c *compareCmd) printComparison(result compare.Comparison, complete bool) e
 		}
 		return printJSONLines(c.app, entries, c.newDiscrepancyJSON)
 	}
+	c.warnIfNothingMatched(c.stdout, result)
 	c.printDiscrepancies(c.stdout, result.Discrepancies)
 	c.printWhatWasCompared(c.stdout, result)
 	if len(result.Discrepancies) > 0 {
@@ -72,6 +75,20 @@ func (c *compareCmd) printComparison(result compare.Comparison, complete bool) e
 			"add --final COLUMN=VALUE --amount COLUMN=LABEL --reason TEXT --apply.")
 	}
 	return nil
+}
+
+// warnIfNothingMatched precedes the discrepancies, because with the wrong column every payment appears to be missing.
+func (c *compareCmd) warnIfNothingMatched(w io.Writer, result compare.Comparison) {
+	hasMatch := func(d compare.Discrepancy) bool { return d.Kind != compare.NoRecord && len(d.Lines) > 0 }
+	if len(result.Discrepancies) == 0 || len(c.statement.Lines) == 0 ||
+		result.Matched+len(result.Unresolved)+len(result.OutOfScope) > 0 ||
+		slices.ContainsFunc(result.Discrepancies, hasMatch) {
+		return
+	}
+	fmt.Fprintf(w, "No line matched a recorded payment, so a column or the file may be wrong.\n"+
+		"Don't pay anything because of this report.\n"+
+		"Check that --reference %s holds the downstream keys, or --id %s the ids that the steps return.\n\n",
+		shellword.Quote(c.columns.Reference), shellword.Quote(c.columns.ID))
 }
 
 func noDiscrepanciesText(result compare.Comparison) string {
