@@ -256,3 +256,17 @@ func TestCompareFirstDoubtsTheColumnsIfNothingMatched(t *testing.T) {
 		}
 	})
 }
+
+func TestCompareQuotesTheTablesHeaderBelowASummary(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		const table = "Date;End to end;Booking\n2000-01-01;abc;8801\n2000-01-01;def;8802\n"
+		for _, summary := range []string{"", "Account;Total\nDE89;84,00\n\n", "Account;From;Total\nDE89;2000;84,00\n"} {
+			h.input = summary + table
+			out := h.exec("compare -o refund -", exitUsage)
+			wantTexts(t, out, `"Date;End to end;Booking"`, "Name the columns")
+			if strings.Contains(out, "Account") || strings.Contains(out, "add a first line") {
+				t.Errorf("got %s, want neither the summary nor advice to add a header", out)
+			}
+		}
+	})
+}

@@ -171,8 +171,7 @@ func findHeader(text string, columns []string) (headerLocation, error) {
 		}
 		offset += len(line)
 	}
-	first, _, _ := strings.Cut(text, "\n")
-	err := fmt.Errorf("%w has the columns %q; the first line is %.200q", ErrNoHeader, columns, strings.TrimSpace(first))
+	err := describeMissingHeader(text, columns)
 	// Base the encoding hint on the column names. Checking the file for invalid UTF-8 would miss some cases, because a
 	// GBK header can happen to be valid UTF-8.
 	if slices.ContainsFunc(columns, DependsOnEncoding) {
