@@ -270,3 +270,22 @@ func TestCompareQuotesTheTablesHeaderBelowASummary(t *testing.T) {
 		}
 	})
 }
+
+func TestCompareNamesTheIgnoreFlagForABalanceWithoutAnAmount(t *testing.T) {
+	withRefunds(t, func(t *testing.T, h *harness, load func(text, value string)) {
+		const line = "compare -o refund - --paid Amount=negative" + twoDays
+		const statement = "Account holder,Text,reference,id,Amount\n" +
+			"Acme Trading Limited,VALUE,,,\n" +
+			"Acme Trading Limited,Refund,KEY-a1,8800000001,-42.00\n" +
+			"Acme Trading Limited,Refund,KEY-a2,8800000002,-42.00\n" +
+			"Acme Trading Limited,Refund,,8800000003,-42.00\n"
+		load(statement, "Opening balance")
+		wantTexts(t, h.exec(line, exitRejected), "line 2 of -", `add --ignore "text=opening balance*"`)
+		h.exec(line+" --ignore text=opening~balance*", exitOK)
+
+		load(statement, "Refund") // Every cell that could select this line would also exclude a payment.
+		if out := h.exec(line, exitRejected); strings.Contains(out, "add --ignore") {
+			t.Errorf("got %s, want no pattern", out)
+		}
+	})
+}

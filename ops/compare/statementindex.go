@@ -296,7 +296,8 @@ func describeProblemLocations(problem string, places []string) []string {
 func (idx *statementIndex) unclearLineProblems() (problems []string, causes []error) {
 	var cells, locations []string
 	seen := map[string]bool{}
-	for _, i := range slices.Sorted(maps.Keys(idx.unclassified)) {
+	unclassified := slices.Sorted(maps.Keys(idx.unclassified))
+	for _, i := range unclassified {
 		line := idx.lines[i]
 		// The row was parsed as a title or footer, so it has no status cells for the caller to classify.
 		if line.Status != lineUnclassified {
@@ -319,7 +320,7 @@ func (idx *statementIndex) unclearLineProblems() (problems []string, causes []er
 			"ask the provider, and see docs/runbooks.md#statement-lines-share-an-id", idx.conflicts),
 		idx.batchProblems())
 	if len(cells) > 0 {
-		causes = append(causes, sentinel.ErrUnclassifiedLines)
+		causes = append(idx.ignorableLines(unclassified), sentinel.ErrUnclassifiedLines)
 	}
 	return problems, causes
 }

@@ -184,7 +184,7 @@ func (s *statementReader) checkStatusEncoding(cells []string) error {
 func (s *statementReader) classifyRow(line *StatementLine, meta *sharedLineMetadata, cells []string) []string {
 	var byStatus [lineTitleOrFooter]string
 	stableCells := slices.Clone(cells)
-	mayHaveFailed, finalCells := false, 0
+	mayHaveFailed, hasBlank, finalCells := false, false, 0
 	for i, cell := range cells {
 		column := s.header[i]
 		meta.hasIgnoredCell = meta.hasIgnoredCell || s.ignores(column, cell, line.Reference)
@@ -207,11 +207,14 @@ func (s *statementReader) classifyRow(line *StatementLine, meta *sharedLineMetad
 		}
 		line.Status = max(line.Status, status)
 		byStatus[status] += description
+		hasBlank = hasBlank || status == lineUnclassified && cell == ""
 		mayHaveFailed = mayHaveFailed || status == LineDeclined || status == LineReturned ||
 			status == lineUnclassified && cell != "" && (isOutcomeColumn(column) || isFailureStatusText(column, value))
 	}
 	if meta.hasIgnoredCell && !mayHaveFailed {
 		line.Status = LineIgnored // The caller does not have to classify a fee's other cells, such as its amount.
+	} else if hasBlank && !mayHaveFailed {
+		meta.headerIfBlank = strings.Join(s.header, cellSeparator)
 	}
 	if line.Status == LinePaid && len(s.classifiedColumns) == 0 && slices.ContainsFunc(s.header, s.mayHoldStatus) {
 		line.Status = lineUnclassified
