@@ -65,8 +65,12 @@ func newAmountChecker(check AmountCheck, lines []StatementLine) *amountChecker {
 		marksByFile: map[string]decimalMarks{}, unchecked: map[string]*uncheckedAmounts{},
 	}
 	for _, line := range lines {
-		if amount := line.metadata().amount; check.Label != "" && amount != "" {
-			a.marksByFile[line.File] |= readAmount(amount).provenMark()
+		switch meta := line.metadata(); {
+		case check.Label == "":
+		case meta.amount != "":
+			a.marksByFile[line.File] |= readAmount(meta.amount).provenMark()
+		default:
+			a.marksByFile[line.File] |= meta.ignoredMark
 		}
 	}
 	if max(check.LabelDivisor, 1) != max(check.ColumnDivisor, 1) {

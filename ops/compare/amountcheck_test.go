@@ -125,3 +125,23 @@ func TestAmountColumnDoesNotClassifyLines(t *testing.T) {
 		t.Error("got a paid line, want an unclassified one, because its sign may mark a return")
 	}
 }
+
+// Amounts rarely repeat, so keeping them would double the memory that a statement of other business takes.
+func TestIgnoredLineKeepsOnlyTheDecimalMarkOfItsAmount(t *testing.T) {
+	t.Parallel()
+	withFixture(t, func(d *fixture) {
+		payment := d.payWithLabels("a", "pay", map[string]string{"amount": "4200"}, nil) + "4.200\n"
+		text := strings.NewReader("id;reference;status;Betrag\n" + payment + "fee_1;;fee;0,25\n")
+		d.Lines = must(compare.ReadStatement("bank.csv", text, compare.StatementColumns{
+			Reference: "reference", ID: "id", Amount: "betrag",
+			Statuses: map[string]compare.LineStatus{"status=paid": compare.LinePaid, "status=fee": compare.LineIgnored},
+		}))
+		d.Amount.Label = "amount"
+		if _, amount := d.Lines[1].Describe(); amount != "" {
+			d.t.Errorf("got the amount %q for an ignored line, want none", amount)
+		}
+		if got := d.compare(); got.Matched != 1 || len(got.Discrepancies) > 0 {
+			d.t.Errorf("got %+v, want the fee to show that 4.200 means 4200", got)
+		}
+	})
+}
