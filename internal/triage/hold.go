@@ -2,6 +2,8 @@ package triage
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/rules"
@@ -16,15 +18,40 @@ import (
 const HeldHelpText = "The provider's search may still be missing payments. " +
 	"The lookups continue by themselves, and resend what they never find unless it was declined, so don't pay by hand."
 
-// heldWarning returns the warning before a decision that rules out the side effect of a held outcome.
-func heldWarning(rec store.Record, now time.Time) string {
-	const confirm = "The provider's search may be lagging, so an empty search result proves nothing. " +
-		"Continue only if the provider has confirmed in another way that the request had no effect."
-	left := searchLagEnd(rec).Sub(now).Round(time.Second)
-	if left <= 0 {
-		return confirm
+// laggingSearchWarning is shown before a decision that rules out the side effect of a held outcome.
+const laggingSearchWarning = "The provider's search may be lagging, so an empty search result proves nothing. " +
+	"Continue only if the provider has confirmed in another way that the request had no effect."
+
+// describeSkippedWait says how much of the wait for the search a decision would skip, or returns "" if none.
+func describeSkippedWait(rec store.Record, now time.Time) string {
+	if left := searchLagLeft(rec, now); left > 0 {
+		return fmt.Sprintf("A decision now skips the last %v of the wait for the search.", left)
 	}
-	return fmt.Sprintf("A decision now skips the last %v of the wait for the search. %s", left, confirm)
+	return ""
+}
+
+// addSkippedWaits is like describeSkippedWait for a bulk decision. It adds one sentence to the first warning of a
+// lagging search, because each record's own time would make every warning different.
+func (b *BulkDecision) addSkippedWaits(now time.Time) {
+	count, longest := 0, time.Duration(0)
+	for _, rec := range b.Records {
+		if left := searchLagLeft(rec, now); left > 0 {
+			count++
+			longest = max(longest, left)
+		}
+	}
+	i := slices.IndexFunc(b.Warnings, func(text string) bool { return strings.HasPrefix(text, laggingSearchWarning) })
+	if count > 0 && i >= 0 {
+		b.Warnings[i] = fmt.Sprintf("For %d of these operations, a decision now skips up to %v of the wait for the "+
+			"search. %s", count, longest, b.Warnings[i])
+	}
+}
+
+func searchLagLeft(rec store.Record, now time.Time) time.Duration {
+	if !rules.IsHeld(&rec) {
+		return 0
+	}
+	return searchLagEnd(rec).Sub(now).Round(time.Second)
 }
 
 // searchLagEnd returns the zero time unless rec is waiting out its MaxSearchLag.

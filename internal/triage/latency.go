@@ -2,6 +2,7 @@ package triage
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/internal/rules"
@@ -74,7 +75,7 @@ func (c *Client) fitAdviceToSearchTime(a *OperatorAdvice, rec store.Record) {
 		return
 	}
 	if rules.IsHeld(&rec) && !c.isTooEarlyToSearch(rec) {
-		a.addText(heldWarning(rec, c.engine().Now()))
+		a.addText(strings.TrimSpace(describeSkippedWait(rec, c.engine().Now()) + " " + laggingSearchWarning))
 		return
 	}
 	a.addText(c.DescribeSearchTime(rec))

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/triage"
@@ -46,4 +47,34 @@ func TestHistoryOmitsADeadlineThatAnOlderWorkerDropped(t *testing.T) {
 	if !strings.HasSuffix(got, "its resend had to wait") {
 		t.Errorf("got %q, want no time", got)
 	}
+}
+
+func TestBulkRetryWarnsOnceOfTheWaitsThatItSkips(t *testing.T) {
+	t.Parallel()
+	withFixture(t, func(t *testing.T, b fixture) {
+		ids := []string{"a", "b", "c"}
+		for _, id := range ids {
+			b.timeOutAtSlowBank(id)
+		}
+		time.Sleep(3 * time.Hour)
+		list := listOf(dedupe.StateUnknown, ids...)
+		shared := map[string]bool{}
+		for i, id := range ids {
+			hold := rules.Hold{ResendAt: time.Now().Add(time.Duration(i+1) * 10 * time.Minute)}
+			rec := must(engine.FromClient(b.Dedupe).ApplyEvent(t.Context(), b.load(id), hold))
+			plan := must(b.PlanOneOfMany(rec, retryAll))
+			shared[plan.Warning] = true
+			if want := fmt.Sprintf("skips the last %d0m0s", i+1); !strings.Contains(plan.Consequence, want) {
+				t.Errorf("got the consequence %q, want %q", plan.Consequence, want)
+			}
+		}
+		if len(shared) != 1 {
+			t.Errorf("got %d warnings for the console's rows, want 1", len(shared))
+		}
+		got := must(b.PlanBulk(t.Context(), list, retryAll, triage.RateAndProgressOptions{})).Warnings
+		if len(got) != 1 || !strings.Contains(got[0], "For 3 of these operations, a decision now skips up to 30m0s") ||
+			!strings.Contains(got[0], lagWarning) {
+			t.Errorf("got %q, want one warning with the count and the longest wait", got)
+		}
+	})
 }
