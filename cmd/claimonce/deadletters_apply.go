@@ -40,6 +40,9 @@ func (a *app) confirmAndApply(
 		}
 	}
 	if r.confirm.previewOnly() {
+		if len(action.deadLetters) == 0 && len(batch.DeadLetters) > 0 {
+			fmt.Fprintln(a.stderr, "\nNothing was changed.")
+		}
 		return nil
 	}
 	return action.incompleteError(len(batch.DeadLetters) - len(action.deadLetters))
