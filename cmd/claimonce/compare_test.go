@@ -239,3 +239,53 @@ func TestInconclusiveCompareSuggestsOnlyMissingFlags(t *testing.T) {
 		}
 	})
 }
+
+func TestCompareFirstDoubtsTheColumnsIfNothingMatched(t *testing.T) {
+	withRefunds(t, func(t *testing.T, h *harness, load func(text, value string)) {
+		const line, doubt = "compare -o refund - --paid Status=paid --reference Note" + twoDays, "No line matched"
+		load("id,Note,Status\n1,Refund,paid\n2,Refund,paid\n", "")
+		code, stdout, _ := h.run(line)
+		if code != exitDiscrepancies || !strings.HasPrefix(stdout, doubt) {
+			t.Errorf("got exit %d and\n%s\nwant discrepancies that begin with %q", code, stdout, doubt)
+		}
+		wantTexts(t, h.exec(line+" --json", exitDiscrepancies), doubt, "--reference Note", "--id id")
+
+		load("id,Note,Status\n1,KEY-a1,paid\n2,KEY-a1,paid\n", "")
+		if out := h.exec(line, exitDiscrepancies); strings.Contains(out, doubt) {
+			t.Errorf("got\n%s\nwant no doubt about a column that shows a duplicate", out)
+		}
+	})
+}
+
+func TestCompareQuotesTheTablesHeaderBelowASummary(t *testing.T) {
+	withCLI(t, func(t *testing.T, h *harness) {
+		const table = "Date;End to end;Booking\n2000-01-01;abc;8801\n2000-01-01;def;8802\n"
+		for _, summary := range []string{"", "Account;Total\nDE89;84,00\n\n", "Account;From;Total\nDE89;2000;84,00\n"} {
+			h.input = summary + table
+			out := h.exec("compare -o refund -", exitUsage)
+			wantTexts(t, out, `"Date;End to end;Booking"`, "Name the columns")
+			if strings.Contains(out, "Account") || strings.Contains(out, "add a first line") {
+				t.Errorf("got %s, want neither the summary nor advice to add a header", out)
+			}
+		}
+	})
+}
+
+func TestCompareNamesTheIgnoreFlagForABalanceWithoutAnAmount(t *testing.T) {
+	withRefunds(t, func(t *testing.T, h *harness, load func(text, value string)) {
+		const line = "compare -o refund - --paid Amount=negative" + twoDays
+		const statement = "Account holder,Text,reference,id,Amount\n" +
+			"Acme Trading Limited,VALUE,,,\n" +
+			"Acme Trading Limited,Refund,KEY-a1,8800000001,-42.00\n" +
+			"Acme Trading Limited,Refund,KEY-a2,8800000002,-42.00\n" +
+			"Acme Trading Limited,Refund,,8800000003,-42.00\n"
+		load(statement, "Opening balance")
+		wantTexts(t, h.exec(line, exitRejected), "line 2 of -", `add --ignore "text=opening balance*"`)
+		h.exec(line+" --ignore text=opening~balance*", exitOK)
+
+		load(statement, "Refund") // Every cell that could select this line would also exclude a payment.
+		if out := h.exec(line, exitRejected); strings.Contains(out, "add --ignore") {
+			t.Errorf("got %s, want no pattern", out)
+		}
+	})
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -113,13 +114,19 @@ func (c *Console) showProposals(ctx context.Context, req authorizedRequest) (pag
 	return pageResponse{template: "proposals", Title: cmp.Or(rec.Key.ID, "No key"), Data: p}, nil
 }
 
-// warnOfProposals adds a warning for each of an operation's proposals that contradicts dec.
-func (f *actionConfirmationForm) warnOfProposals(proposals proposalList, dec triage.Decision) {
-	for _, p := range proposals.contradicting(dec) {
+// warnOfProposals adds a warning for each of an operation's proposals that next would replace or contradict.
+func (f *actionConfirmationForm) warnOfProposals(proposals proposalList, next approvalProposal) {
+	for _, p := range proposals.filter(next.replaces) {
+		f.HasOwnProposal = true
+		f.addWarning(fmt.Sprintf("For %s, you proposed “%s” %s, because: “%s”.",
+			cmp.Or(p.Before.Key.ID, "this dead letter"), p.Title, formatAgo(p.At), p.By.Reason))
+	}
+	others := proposals.filter(func(p approvalProposal) bool { return !next.replaces(p) })
+	for _, p := range others.contradicting(next.Decision) {
 		f.addWarning(p.Summary())
 	}
-	if proposals.blocks(dec) {
-		f.addWarning("Unless that proposal is your own, yours will conflict with it, and neither can be approved.")
+	if others.blocks(next.Decision) {
+		f.addWarning("Your proposal will conflict with that one, and neither can be approved.")
 	}
 }
 
@@ -160,7 +167,7 @@ func (req authorizedRequest) checkApproval(p approvalProposal, proposals proposa
 func (c *Console) approveProposal(ctx context.Context, req authorizedRequest) (pageResponse, error) {
 	p, err := c.proposals.closeOnce(req.formValue("hash"), req.formValue("proposal"),
 		func(p approvalProposal, proposals proposalList) (string, error) {
-			return "approved, but not applied", req.checkApproval(p, proposals) // Applying it removes the proposal.
+			return fateDuringApproval(req.Name), req.checkApproval(p, proposals)
 		})
 	if err != nil {
 		return pageResponse{}, err
@@ -169,6 +176,8 @@ func (c *Console) approveProposal(ctx context.Context, req authorizedRequest) (p
 	result := c.writeDecision(ctx, p.DecisionPlan, p.Decision)
 	if result.Tone == toneBad {
 		c.proposals.reopen(p)
+	} else { // If the decision was applied, the proposal is gone.
+		c.proposals.changeFate(p, "approved by "+req.Name+", but not applied")
 	}
 	return c.storeReportAndRedirect(actionReport{
 		By: p.By, Results: []rowActionResult{result}, Form: actionConfirmationForm{Title: p.Title},
@@ -177,7 +186,7 @@ func (c *Console) approveProposal(ctx context.Context, req authorizedRequest) (p
 
 // withdrawProposal needs no permission of its own, because the user had the one that was needed to make the proposal.
 func (c *Console) withdrawProposal(ctx context.Context, req authorizedRequest) (pageResponse, error) {
-	return c.closeProposal(ctx, req, eventWithdraw, func(p approvalProposal) (string, error) {
+	return c.closeProposal(ctx, req, eventWithdraw, "Withdrawn", func(p approvalProposal) (string, error) {
 		if !p.IsProposedBy(req.Name) {
 			return "", httpStatusError{http.StatusForbidden, "You can withdraw only your own proposal."}
 		}
@@ -186,15 +195,26 @@ func (c *Console) withdrawProposal(ctx context.Context, req authorizedRequest) (
 }
 
 func (c *Console) rejectProposal(ctx context.Context, req authorizedRequest) (pageResponse, error) {
-	return c.closeProposal(ctx, req, eventReject, func(approvalProposal) (string, error) {
+	return c.closeProposal(ctx, req, eventReject, "Rejected", func(approvalProposal) (string, error) {
+		if req.formValue("reason") == "" {
+			return "", httpStatusError{http.StatusBadRequest, "Give a reason. The proposal is still open."}
+		}
 		return "rejected by " + req.Name, nil
 	})
 }
 
 // closeProposal closes a proposal without applying it, unless fateOf returns an error, and audits that as event.
+// It redirects to a report with the given heading.
 func (c *Console) closeProposal(
-	ctx context.Context, req authorizedRequest, event string, fateOf func(approvalProposal) (string, error),
+	ctx context.Context, req authorizedRequest, event, heading string, fateOf func(approvalProposal) (string, error),
 ) (pageResponse, error) {
+	// An approved redrive stays open until its message is sent, so wait for it rather than report that it was stopped.
+	list, _ := c.proposals.lists.get(req.formValue("hash"))
+	if i := list.indexOf(req.formValue("proposal")); i >= 0 && list[i].Action == triage.ActionRedrive {
+		dlq := c.dlqBatches[list[i].Queue]
+		dlq.mu.Lock()
+		defer dlq.mu.Unlock()
+	}
 	reason := req.formValue("reason")
 	p, err := c.proposals.closeOnce(req.formValue("hash"), req.formValue("proposal"),
 		func(p approvalProposal, _ proposalList) (string, error) {
@@ -212,8 +232,7 @@ func (c *Console) closeProposal(
 		c.proposals.reopen(p)
 		return pageResponse{}, err
 	}
-	if p.Before.State == store.StateAbsent { // The operation has no page.
-		return pageResponse{redirectTo: "./?back=" + backClosed}, nil
-	}
-	return pageResponse{redirectTo: operationURL(p.Before.Key)}, nil
+	const detail = "The proposal is closed, and the operation is unchanged."
+	result := rowActionResult{badge: badge{heading, toneGood}, Key: p.Before.Key, Detail: detail}
+	return c.storeReportAndRedirect(actionReport{By: by, Results: []rowActionResult{result}}), nil
 }

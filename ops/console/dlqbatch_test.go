@@ -98,10 +98,10 @@ func TestDecisionsShowsThatARedriveFailed(t *testing.T) {
 				w.Queue.AddDeadLetters("a")
 				w.Queue.SendErr = err
 				preview := previewRedrive(w)
-				preview.Submit("Redrive", "reason=fixed").Click("Decisions").WantHTML(want).WantAbsent("Started")
+				preview.Submit("Redrive", "reason=fixed").Click("Decisions").WantHTML(want).WantAbsent("Redrove")
 				w.Queue.SendErr = nil
-				p := preview.Submit("Redrive", "reason=fixed").Click("Decisions").WantHTML("Started a redrive", want)
-				basetest.WantEqual(t, "redrives shown as started", strings.Count(p.Body, "Started"), 1)
+				p := preview.Submit("Redrive", "reason=fixed").Click("Decisions").WantHTML("Redrove the message", want)
+				basetest.WantEqual(t, "redrives shown as sent", strings.Count(p.Body, "Redrove"), 1)
 			})
 		})
 	}
@@ -176,4 +176,37 @@ func TestListSaysThatItHoldsOnlyOneOperationsDeadLetters(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A countedQueue tells a poll how many dead letters there are, as the real brokers do.
+type countedQueue struct{ admin.Queue }
+
+func (q countedQueue) OpenRedriver(ctx context.Context) (*admin.Redriver, error) {
+	redriver, err := q.Queue.OpenRedriver(ctx)
+	redriver.Count = func(ctx context.Context) (int64, error) {
+		depth, err := q.Depth(ctx)
+		return depth.DeadLetters, err
+	}
+	return redriver, err
+}
+
+func TestFullListSaysHowToReachTheOtherDeadLetters(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		addNumberedDeadLetters(w, 60)
+		w.EditRecord("order-17", exhausted)
+		w.Queue.AddDeadLetters("order-17")
+		receiveDeadLetters(w).WantAbsent("order-17").
+			WantHTML("50 of about 61", "open its operation", "<code>claimonce redrive -o refund --queue refunds</code>")
+		w.OpenPage(operation("order-17")).Submit(findDeadLetter).Submit("Redrive", "reason=fixed")
+		wantSent(t, w, "[order-17]")
+	}, func(c *console.Config) { c.Client.Queues["refund"] = countedQueue{c.Client.Queues["refund"]} })
+}
+
+func TestFindingTheDeadLetterOfACompletedOperationSaysThatThereIsNothingToDo(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		report := w.OpenPage(operation("order-17")).Click(runAgain).Submit("Allow retry", "reason=not listed")
+		w.RunRefund("order-17", nil)
+		report.Submit("Find its dead letter").WantHTML("Nothing to do").WantAbsent("claimonce redrive")
+		basetest.WantEqual(t, "polls", w.Queue.Opens.Load(), 0)
+	})
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-const applyToFirst = "Apply to the first one, then ask again"
+const applyToFirst = "Resolve the first one, then ask again"
 
 func TestBackAfterADecisionSaysAlreadyDecided(t *testing.T) {
 	t.Parallel()
@@ -39,8 +39,8 @@ func TestAWorkersChangeIsNotCalledADecision(t *testing.T) {
 func TestBulkPreviewSurvivesAReloadAndAThemeSwitch(t *testing.T) {
 	withConsole(t, func(_ *testing.T, w *testEnv) {
 		w.AddUnknownRefunds("a")
-		p := w.OpenPage("").Submit(allDone).Reload().Submit("Dark").WantHTML("Apply to all 2")
-		p = p.Submit("Apply to all 2", "reason=listed").Reload().Submit("Dark")
+		p := w.OpenPage("").Submit(allDone).Reload().Submit("Dark").WantHTML("Resolve all 2")
+		p = p.Submit("Resolve all 2", "reason=listed").Reload().Submit("Dark")
 		p.WantHTML("type the number", `value="listed"`).Submit(applyToFirst).WantHTML("1 done")
 		p.Reload().WantHTML("ann decided", "Resolve").WantAbsent("Nothing has been changed")
 	})
@@ -89,4 +89,25 @@ func TestEnterAppliesToAllRowsOnlyIfTheirNumberWasTyped(t *testing.T) {
 		p.PressEnter("count", "count=2").WantHTML("2 done")
 		w.WantState(store.StateCompleted, "order-17", "a", "b", "c")
 	})
+}
+
+func TestBackAfterProposingShowsTheProposalAndNoConflict(t *testing.T) {
+	t.Parallel()
+	for name, open := range map[string]func(*testEnv) consoletest.BrowserPage{
+		"decision": func(w *testEnv) consoletest.BrowserPage { return openAs(w, "ann").Click(allDone) },
+		"redrive": func(w *testEnv) consoletest.BrowserPage {
+			w.EditRecord("order-17", inDoubt)
+			w.Queue.AddDeadLetters("order-17")
+			return previewRedrive(w)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withConsole(t, func(_ *testing.T, w *testEnv) {
+				preview := open(w)
+				preview.Submit("Propose", "reason=asked the bank", "provider-id=re_91")
+				preview.Reload().WantHTML("You have already made a proposal", "you proposed", "asked the bank").
+					WantAbsent("Nothing has been changed").WantAbsent("conflict")
+			}, requireApproval)
+		})
+	}
 }

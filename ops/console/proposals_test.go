@@ -48,7 +48,7 @@ func TestApprovalFailsIfAConflictAroseAfterThePageWasLoaded(t *testing.T) {
 		approver := openAs(w, "cy")
 		proposePaid(w)
 		approver.Submit("Approve").WantHTML("Another proposal")
-		openAs(w, "bob").Submit("Reject")
+		openAs(w, "bob").Submit("Reject", "reason=wrong")
 		approver.Submit("Approve").WantHTML("Another proposal")
 		w.WantState(store.StateUnknown, "order-17")
 	}, requireApproval)
@@ -57,7 +57,7 @@ func TestApprovalFailsIfAConflictAroseAfterThePageWasLoaded(t *testing.T) {
 func TestApproverSeesAConflictingProposalThatIsClosed(t *testing.T) {
 	t.Parallel()
 	for fate, end := range map[string]func(*testEnv){
-		"rejected by bob": func(w *testEnv) { openAs(w, "bob").Submit("Reject") },
+		"rejected by bob": func(w *testEnv) { openAs(w, "bob").Submit("Reject", "reason=wrong") },
 		"expired":         func(*testEnv) { advanceTime(31 * time.Minute) },
 	} {
 		t.Run(fate, func(t *testing.T) {
@@ -138,5 +138,43 @@ func TestProposingARedriveNeverApprovesAnUnseenProposal(t *testing.T) {
 		preview = preview.Submit("Propose", "reason=probably unpaid")
 		wantSent(t, w, "[]")
 		preview.WantHTML("proposals have changed", "Approve and redrive")
+	}, requireApproval)
+}
+
+// disputeRedrive makes the safe redrive of order-17 need approval, by proposing something else for it.
+func disputeRedrive(w *testEnv) {
+	w.EditRecord("order-17", func(r *store.Record) {
+		inDoubt(r)
+		r.UnknownEffect, r.Retry.FirstAttemptAt = store.UnknownEffectNone, time.Now()
+	})
+	openAs(w, "ann").
+		Click("The provider confirms that nothing took effect, and that a retry needs a new downstream key").
+		Submit("Propose", "reason=cached")
+}
+
+func TestButtonsSayWhichRowsAreRedrivenAndWhichAreProposed(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		w.AddUnknownRefunds("order-18")
+		w.EditRecord("order-18", exhausted)
+		disputeRedrive(w)
+		w.Queue.AddDeadLetters("order-18", "order-17")
+		receiveDeadLetters(w).AsUser("bob").Submit("Preview the redrive").WantAbsent("Propose all").
+			WantHTML("order-18", ">Redrive<", "order-17", ">Propose<", ">Redrive the first one, then ask again<").
+			Submit("Redrive 1, propose 1", "reason=fixed").WantHTML("1 done, 1 proposed")
+		wantSent(t, w, "[order-18]")
+	}, requireApproval)
+}
+
+func TestProposeButtonNeverActsOnceTheDisputeHasEnded(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		disputeRedrive(w)
+		w.Queue.AddDeadLetters("order-17")
+		redrive := receiveDeadLetters(w).AsUser("bob").Submit("Preview the redrive")
+		terminate := openAs(w, "bob").Click("The operation is no longer needed")
+		openAs(w, "ann").Submit("Withdraw")
+		redrive.Submit("Propose", "reason=fixed").WantHTML("proposals have changed", ">Redrive<")
+		terminate.Submit("Propose", "reason=old").WantHTML("proposals have changed", ">Terminate<")
+		wantSent(t, w, "[]")
+		w.WantState(store.StateRetryable, "order-17")
 	}, requireApproval)
 }

@@ -7,11 +7,23 @@ const viewport = { width: 320, height: 720 };
 const link = (page, name) => page.getByRole('link', { name }).first();
 const button = (page, name) => page.getByRole('button', { name });
 
+// overflowingTimes runs in the page, and returns the timestamps whose text crosses their card's right padding.
+function overflowingTimes() {
+  return [...document.querySelectorAll('.card time')].filter((time) => {
+    const card = time.closest('.card');
+    const text = new Range();
+    text.selectNodeContents(time);
+    const edge = card.getBoundingClientRect().right - parseFloat(getComputedStyle(card).paddingRight);
+    return text.getBoundingClientRect().right > edge + 1;
+  }).map((time) => time.textContent);
+}
+
 // see waits for a page that shows the text, and checks that it fits the window's width.
 async function see(page, text, name) {
   await page.getByText(text).first().waitFor();
   await page.waitForLoadState();
   assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), viewport.width);
+  assert.deepEqual(await page.evaluate(overflowingTimes), []);
   await screenshot(page, `approval-${name}`);
 }
 
@@ -58,13 +70,26 @@ test('approval', async (t) => {
     assert.ok(offset > 0, `the text starts ${offset} px to the right of its checkbox`);
   });
 
-  await t.test('Enter in the reason for a rejection does not approve the proposal', async () => {
+  await t.test('Back after proposing shows the proposal', async () => {
     await kim.getByLabel("The provider's id").fill('re_71');
     await confirm(kim, 'Propose', 'the dashboard shows it');
+    await kim.goBack();
+    await see(kim, 'You have already made a proposal', 'back');
+    assert.equal(await kim.getByText(/Nothing has been changed|conflict/).count(), 0);
+  });
+
+  await t.test('a rejection needs a confirmation and a reason, and Enter there does not approve', async () => {
     await link(lee, 'order-17').click();
     await see(lee, 'kim proposes', 'decision');
+    assert.ok(await button(lee, 'Reject').isHidden(), 'a rejection must take a second click');
+    await lee.getByText('Reject…').click();
+    await button(lee, 'Reject').click();
+    assert.ok(await lee.getByLabel('What is wrong').evaluate((input) => input.validity.valueMissing));
+    await see(lee, 'kim proposes', 'reject');
     await lee.getByLabel('What is wrong').fill('the id is re_17');
     await lee.keyboard.press('Enter');
+    await lee.getByRole('heading', { name: 'Rejected' }).waitFor();
+    await link(lee, 'order-17').click();
     await see(lee, 'Rejected a proposal', 'rejected');
     assert.equal(await lee.locator('.heading .badge').first().textContent(), 'Unknown');
   });
@@ -77,8 +102,10 @@ test('approval', async (t) => {
     await see(kim, 'the worker may be fixed', 'overview');
     await link(kim, 'Dead letter without a key').click();
     await see(kim, 'A second operator must approve', 'keyless');
+    await kim.getByText('Withdraw…').click();
     await button(kim, 'Withdraw').click();
-    await kim.getByText('The proposal is closed').waitFor();
+    await kim.getByRole('heading', { name: 'Withdrawn' }).waitFor();
+    await see(kim, 'The proposal is closed', 'withdrawn');
 
     await previewKeyless(kim);
     await confirm(kim, 'Propose', 'the worker is fixed');
@@ -87,7 +114,7 @@ test('approval', async (t) => {
     await confirm(lee, 'Approve and redrive', 'I read its body');
     await link(lee, 'Decisions').click();
     await see(lee, 'Withdrew a proposal', 'decisions');
-    assert.ok(await lee.getByText('Started a redrive').isVisible());
+    assert.ok(await lee.getByText('Redrove the message').isVisible());
   });
 
   await t.test("a poll adds to a colleague's dead letters instead of releasing them", async () => {
@@ -111,5 +138,44 @@ test('approval', async (t) => {
     await link(lee, 'Dead letters').click();
     await link(lee, 'order-20').click();
     await see(lee, 'claimonce discard -o refund --queue refunds --message-id', 'discard');
+  });
+});
+
+test('proposals', async (t) => {
+  const browser = await launch(t);
+  const [, ...urls] = await start(t, './examples/oncall', ['-approval'], /(http:\S+)\s+(http:\S+)/);
+  const kim = await open(t, browser, urls[0], { viewport });
+  const lee = await open(t, browser, urls[1], { viewport });
+
+  await t.test('a button says which dead letters it redrives and which it proposes', async () => {
+    await link(kim, 'order-20').click();
+    await link(kim, 'new downstream key').click();
+    await confirm(kim, 'Propose', 'the provider replays its error');
+    await poll(lee, 'refund', 'order-20');
+    if (!(await link(lee, 'order-18').isVisible())) await poll(lee, 'refund', 'order-18');
+    for (const id of ['order-18', 'order-20']) await lee.getByLabel(`Select ${id}`).check();
+    await button(lee, 'Preview the redrive').click();
+    await see(lee, 'Redrive 1, propose 1', 'mixed');
+    assert.equal(await button(lee, 'Propose all').count(), 0);
+    await confirm(lee, 'Redrive 1, propose 1', 'the provider is back');
+    await see(lee, '1 done, 1 proposed', 'mixed-report');
+  });
+
+  await t.test('withdrawing a proposal that was just approved says that the payment is going ahead', async () => {
+    await link(kim, 'Overview').click();
+    await link(kim, 'order-17').click();
+    await link(kim, 'had no effect and should run again').click();
+    await confirm(kim, 'Propose', 'the dashboard does not show it');
+    await link(kim, 'order-17').click();
+    await see(kim, 'A second operator must approve', 'waiting');
+    await link(lee, 'Overview').click();
+    await link(lee, 'order-17').click();
+    await button(lee, 'Approve').click();
+    await lee.getByRole('heading', { name: 'Done' }).waitFor();
+    await kim.getByText('Withdraw…').click();
+    await button(kim, 'Withdraw').click();
+    await see(kim, /approved by lee.*is going ahead/, 'too-late');
+    await link(kim, 'Open the operation').click();
+    await kim.getByRole('heading', { name: 'order-17' }).waitFor();
   });
 });
