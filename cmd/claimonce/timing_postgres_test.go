@@ -22,7 +22,7 @@ func TestPostgresKeepsUpWithALargeInput(t *testing.T) {
 	basetest.SkipIfShort(t)
 	pgtest.NewSchemaURL(t) // The server must start outside the bubble.
 	timeInterfaces(t, func(e *discardEnv) {
-		e.env["CLAIMONCE_POSTGRES"] = strings.Replace(pgtest.NewSchemaURL(e.t), "&pool_max_conns=8", "", 1)
+		e.env["CLAIMONCE_POSTGRES"] = strings.Replace(pgtest.NewSchemaURL(e.t), "_conns=8", "_conns=16", 1)
 		e.postgresDial = dialDistantPostgres
 		e.exec("table create", exitOK)
 		cfg := orPanic(pgxpool.ParseConfig(e.env["CLAIMONCE_POSTGRES"]))

@@ -220,7 +220,7 @@ func RunSmokeTest(t *testing.T, prefix string, mount func(http.Handler) http.Han
 		see(p.Submit("Poll for messages"), "order-18", "It runs again")
 		see(p.Click("order-18").Submit("Show the body"), bodyPrefix+"order-18")
 		see(p.Submit("Preview the redrive").Submit("Redrive", "reason=fixed"), "Done")
-		see(p.Click("Decisions"), "Started a redrive", "fixed", "order-17", "Decided: completed", "ann", "re_91")
+		see(p.Click("Decisions"), "Redrove the message", "fixed", "order-17", "Resolved", "ann", "re_91")
 		see(p.Click("order-17"), "Completed")
 		see(p.Click("Overview"), "Nothing needs you")
 		h.WantState(store.StateCompleted, "order-17")

@@ -73,7 +73,7 @@ func RunRestartTest(t *testing.T, s Servers) {
 	preview.Submit("Redrive", "reason=twice").WantHTML("were redriven or released")
 	tab.Get("").WantText("Retryable, waiting for its message", restartID, " 0 dead letters")
 	tab.Get("decisions").WantAbsent("twice").
-		WantHTML("Started a redrive", "still owed", "Decided", "ann", "not at the bank")
+		WantHTML("Redrove the message", "still owed", "Allowed a retry", "ann", "not at the bank")
 	basetest.WantEqual(t, "redriven body", redriven(), RestartBody)
 	h.RunRefund(restartID, nil)
 	tab.Get("operation?id=" + url.QueryEscape(RefundKey(restartID).StoreID())).WantHTML(">Completed<")
