@@ -121,6 +121,7 @@ func TestExtraRequestsInAStepAreLogged(t *testing.T) {
 		"one request":             {nil, []string{bank}, ""},
 		"tokens and one request":  {[]string{bank, bank}, []string{bank}, ""},
 		"a retry":                 {nil, []string{bank, bank}, "blocked a second HTTP request"},
+		"a signed repeat":         {nil, []string{bank, bank}, "docs/providers.md#answer-a-challenge"},
 		"a retry to another host": {nil, []string{bank, spare}, "blocked a second HTTP request"},
 		"a retry with ReadOnly":   {[]string{bank, bank}, nil, "twice: all its requests used provider.ReadOnly"},
 	} {

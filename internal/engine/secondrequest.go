@@ -18,7 +18,8 @@ const (
 	// reasonSecondRequest fits within [rules.MaxReasonBytes].
 	reasonSecondRequest = "blocked a second HTTP request in this step, because it could pay twice; " +
 		"use provider.NewHTTPClient, and turn off SDK retries, failovers and redirects; " +
-		"give provider.ReadOnly(ctx) only to a login or a read, never to the payment"
+		"give provider.ReadOnly(ctx) only to a login or a read, never to the payment; " +
+		"to answer a provider's challenge, see docs/providers.md#answer-a-challenge"
 	secondHostAdvice = "give provider.ReadOnly(ctx) only to a login or a read, never to the payment; " +
 		"give a second write its own step; use provider.NewHTTPClient, and turn off SDK retries, failovers and " +
 		"redirects; see docs/providers.md#a-request-to-a-second-host"
