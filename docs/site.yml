@@ -10,20 +10,27 @@ copyright: Licensed under Apache 2.0
 # Every page in docs/ must be listed here, or under repository_only below. Keep each label to one line.
 nav:
   - Home and quick start: index.md # This is the repository's README.md.
-  - Start:
+  # The next three sections are the README's two reading orders. Keep them the same.
+  - Read for jobs:
       - Background jobs: jobs.md
+      - Retries and failures: retries.md
+  - Read for payments:
       - Refunds and payments: refunds.md
+      - Calling a provider: providers.md
+      - Unknown outcomes: unknown-outcomes.md
+      - Idempotency keys: keys.md
+      - Guarantees: guarantees.md
+  - Then read for both:
+      - Deploying on AWS: deploying.md
+      - Logs and alerts: observability.md
+  - Guides:
+      - Message formats: messages.md
+      - Scaling, routing, shutdown: workers.md
+      - Testing and LocalStack: testing.md
+      - Steps and side effects: steps.md
+      - Provider pitfalls: pitfalls.md
       - Migrate a consumer: migrating.md
       - Migrate pending rows: migrating-pending-rows.md
-      - Testing and LocalStack: testing.md
-      - Guarantees and states: guarantees.md
-      - Limitations: limitations.md
-  - Guides:
-      - Idempotency keys: keys.md
-      - Retries and dead letters: retries.md
-      - Scaling, routing, shutdown: workers.md
-      - Payment providers: providers.md
-      - Steps and side effects: steps.md
   - Integrations:
       - Kafka: kafka.md
       - AWS Lambda: lambda.md
@@ -32,15 +39,20 @@ nav:
       - Transactional outbox: outbox.md
       - Your own loop: own-loop.md
   - Production:
-      - Deploying on AWS: deploying.md
+      - Tables, costs, regions: aws.md
+      - Metrics and traces: telemetry.md
       - Security: security.md
-      - Observability: observability.md
+      - Upgrading: upgrading.md
+  - On call:
+      - Dead letters: dead-letters.md
       - Stuck payments: console.md
       - Runbooks, troubleshooting: runbooks.md
-      - Upgrading: upgrading.md
       - Reconciliation: reconciliation.md
       - Backup and restore: restore.md
   - Reference:
+      - Glossary: glossary.md
+      - States: states.md
+      - Limitations: limitations.md
       - Configuration: configuration.md
       - Command line: cli.md
       - Metrics and error codes: metrics.md

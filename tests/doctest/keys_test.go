@@ -108,7 +108,8 @@ func TestRejectedJSONRunsOnceAfterItIsCorrectedUnderTheSameKey(t *testing.T) {
 		rejected := consumertest.Message("order-17", body)
 		w.Run(shippingJob(&parcels), rejected, corrected, rejected)
 		got := w.Outcomes[0]
-		if got.Reason != deadletter.MalformedBody || !strings.Contains(fmt.Sprint(got), "keys.md#rejected-json") {
+		if got.Reason != deadletter.MalformedBody ||
+			!strings.Contains(fmt.Sprint(got), "keys.md#rejected-json") {
 			t.Errorf("%s: got %+v, want a dead letter that links to the guide", body, got)
 		}
 		if parcels != 1 {

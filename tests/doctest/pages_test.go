@@ -39,7 +39,7 @@ func TestEachGoBlockIsCompiled(t *testing.T) {
 // The tests in tests/compat/languages run the scripts that the guide quotes.
 func TestPythonAndNodeSamplesMatchTestedScripts(t *testing.T) {
 	t.Parallel()
-	page := read(t, "../../docs/keys.md")
+	page := read(t, "../../docs/messages.md")
 	for language, file := range map[string]string{"python": "refund.py", "js": "refund.mjs"} {
 		blocks := regexp.MustCompile("(?s)```"+language+"(\n.*?)```").FindAllStringSubmatch(page, -1)
 		if len(blocks) != 1 || !strings.Contains(read(t, "../compat/languages/"+file), blocks[0][1]) {

@@ -99,7 +99,7 @@ func newDatabase(t *testing.T) *pgxpool.Pool {
 
 func sqlFromGuide(t *testing.T, prefix string) string {
 	t.Helper()
-	guide, err := os.ReadFile("README.md")
+	guide, err := os.ReadFile("../../../docs/migrating-pending-rows.md")
 	statement := regexp.MustCompile(prefix + `[^;]+;`).Find(guide)
 	if statement == nil {
 		t.Fatalf("no %s statement found in the guide: %v", prefix, err)

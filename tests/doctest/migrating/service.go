@@ -1,4 +1,4 @@
-// Package migrating is the example service from docs/migrating.md and its own README.
+// Package migrating is the example service from docs/migrating.md and docs/migrating-pending-rows.md.
 package migrating
 
 import (
