@@ -61,7 +61,8 @@ jobs:
         env:
           GOFLAGS: -tags=long # Reconcilers run as often as in production.
 
-  # LocalStack's container, configured as in docs/testing.md. The runner waits for the image's own health check.
+  # LocalStack's container, configured as in localstack/localtest/README.md. The runner waits for the image's own health
+  # check.
   localstack:
     runs-on: ubuntu-24.04
     timeout-minutes: 90

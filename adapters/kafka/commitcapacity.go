@@ -88,7 +88,7 @@ func (s *Source) checkCommitMetadataCapacity(now time.Time) {
 }
 
 var errTooManyRedriveGaps = errors.New("the commit cannot record more gaps between handled dead letters; " +
-	"redrive or discard the oldest dead letters first; see docs/kafka.md#many-dead-letters")
+	"redrive or discard the oldest dead letters first; see docs/dead-letters.md#many-dead-letters")
 
 // canCommitRedrive reports whether the commit metadata has room for one more redriven dead letter.
 func (s *Source) canCommitRedrive(r *recordDelivery) bool {

@@ -86,7 +86,7 @@ func adviceForUnread(batch *triage.DeadLetterBatch) string {
 	const orDelayed = ", or after 15 minutes if the process was killed or the dead-letter queue has DelaySeconds"
 	switch {
 	case batch.HeldUntil.IsZero(): // Kafka has no visibility timeout.
-		return held + "; see docs/kafka.md#many-dead-letters"
+		return held + "; see docs/dead-letters.md#many-dead-letters"
 	case batch.FIFO && batch.Received() > 0:
 		return "they may be blocked by other messages in their FIFO groups, or " + held + orDelayed
 	}

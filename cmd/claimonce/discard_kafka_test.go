@@ -13,7 +13,7 @@ import (
 // A new redrive group sees what the usual one sees once Kafka has deleted its offsets.
 const afterIdleWeek = " --redrive-group forgetful"
 
-// This test follows docs/retries.md#discard.
+// This test follows docs/dead-letters.md#discard.
 func TestDiscardedKafkaJobDoesNotRunIfItReappears(t *testing.T) {
 	onQueueTypes(t, func(t *testing.T, e *discardEnv) {
 		runs := 0

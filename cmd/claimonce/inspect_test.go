@@ -216,7 +216,7 @@ func withDerivedState(rec store.Record, state string) store.Record {
 }
 
 func TestStateNamesMatchAcrossDocsCLIAndConsole(t *testing.T) {
-	statesPage, err := os.ReadFile("../../docs/guarantees.md")
+	statesPage, err := os.ReadFile("../../docs/states.md")
 	basetest.Must(t, err)
 	rows := regexp.MustCompile("(?m)^\\| `(.+)` \\|.*\\| (yes|no) \\|$").FindAllStringSubmatch(string(statesPage), -1)
 	withCLI(t, func(t *testing.T, h *harness) {
@@ -242,8 +242,8 @@ func TestStateNamesMatchAcrossDocsCLIAndConsole(t *testing.T) {
 				}
 			})
 		}
-		basetest.WantEqual(t, "causes in docs/guarantees.md", len(causes), int(triage.CauseNone)+1)
-		basetest.WantEqual(t, "states in docs/guarantees.md", len(states), len(triage.ListableStates()))
+		basetest.WantEqual(t, "causes in docs/states.md", len(causes), int(triage.CauseNone)+1)
+		basetest.WantEqual(t, "states in docs/states.md", len(states), len(triage.ListableStates()))
 	})
 }
 

@@ -47,7 +47,8 @@ func (b *bank) blockByOtherSubscriber() {
 	b.put(mail, "1200", queue.DefaultKeyAttribute, "order-1")
 	basetest.WantEqual(b.t, "jobs", b.runJobOn(mail, "refund", sqs.Config{}), 1)
 	b.order("order-1", 1200)
-	wantTexts(b.t, b.exec("redrive --queue refunds --yes", exitRejected), "keys.md#completed_by_other_subscriber")
+	wantTexts(b.t, b.exec("redrive --queue refunds --yes", exitRejected),
+		"dead-letters.md#completed_by_other_subscriber")
 	b.exec("discard --queue refunds order-1 --yes", exitRejected)
 	basetest.WantEqual(b.t, "dead letters", b.dlqDepth(), 1)
 }

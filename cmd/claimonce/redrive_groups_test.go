@@ -67,7 +67,8 @@ func TestRedriveToASharedTopicNeedsEveryGroupConfirmed(t *testing.T) {
 			h.exec(redrive+flags, exitRejected)
 		}
 		out := h.exec(redrive, exitRejected)
-		wantTexts(t, out, "several consumer groups (billing, workers)", "docs/kafka.md#redrive-to-a-private-topic")
+		wantTexts(t, out, "several consumer groups (billing, workers)",
+			"docs/dead-letters.md#redrive-to-a-private-topic")
 		confirmed := nextCommand(t, out)
 
 		s.commit("audit", "refunds") // An earlier confirmation does not cover a new group.

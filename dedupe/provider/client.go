@@ -13,7 +13,7 @@ const (
 )
 
 var errRedirectRefused = errors.New("provider: the response is a redirect, which this client does not follow; " +
-	"the request may have taken effect; check the URL, and see docs/providers.md#redirects")
+	"the request may have taken effect; check the URL, and see docs/pitfalls.md#redirects")
 
 // NewHTTPClient returns an HTTP client that sends each request at most once, inside or outside a step. Use it for
 // payments and lookups, or give it to your provider's SDK, whose own retries you must still turn off.

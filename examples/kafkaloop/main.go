@@ -3,7 +3,7 @@
 //
 //	go run ./examples/kafkaloop BROKERS TABLE
 //
-// The topics emails and emails.dead must exist. See docs/own-loop.md, which also covers sarama and kafka-go.
+// The topics emails and emails.dead must exist. See README.md, which also covers sarama and kafka-go.
 package main
 
 import (

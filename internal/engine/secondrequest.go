@@ -22,7 +22,7 @@ const (
 		"to answer a provider's challenge, see docs/providers.md#answer-a-challenge"
 	secondHostAdvice = "give provider.ReadOnly(ctx) only to a login or a read, never to the payment; " +
 		"give a second write its own step; use provider.NewHTTPClient, and turn off SDK retries, failovers and " +
-		"redirects; see docs/providers.md#a-request-to-a-second-host"
+		"redirects; see docs/pitfalls.md#a-request-to-a-second-host"
 )
 
 // blockedRequestReason returns the reason to record for a step whose second request was blocked.

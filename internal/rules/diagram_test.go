@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// rareTransitions returns the state transitions that are omitted from the diagram in docs/guarantees.md.
+// rareTransitions returns the state transitions that are omitted from the diagram in docs/states.md.
 func rareTransitions() []string {
 	return []string{
 		// An operator terminates the operation. The first transition also occurs when a job gives up after an attempt
@@ -33,19 +33,19 @@ func TestDocumentedTransitionsMatchActualTransitions(t *testing.T) {
 	documented, actual := documentedTransitions(t), actualTransitions()
 	for transition, example := range actual {
 		if !documented[transition] {
-			t.Errorf("%s is missing from docs/guarantees.md and rareTransitions; example: %q", transition, example)
+			t.Errorf("%s is missing from docs/states.md and rareTransitions; example: %q", transition, example)
 		}
 	}
 	for transition := range documented {
 		if actual[transition] == "" {
-			t.Errorf("docs/guarantees.md or rareTransitions lists %s, but no event causes it", transition)
+			t.Errorf("docs/states.md or rareTransitions lists %s, but no event causes it", transition)
 		}
 	}
 }
 
 func documentedTransitions(t *testing.T) map[string]bool {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/guarantees.md")
+	page, err := os.ReadFile("../../docs/states.md")
 	if err != nil {
 		t.Fatal(err)
 	}

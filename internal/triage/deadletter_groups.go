@@ -24,7 +24,7 @@ type groupLister interface {
 const unlistedGroups = "unlisted-groups"
 
 // PrivateTopicDocLink links to the way of redriving that reaches no other consumer group.
-const PrivateTopicDocLink = "docs/kafka.md#redrive-to-a-private-topic"
+const PrivateTopicDocLink = "docs/dead-letters.md#redrive-to-a-private-topic"
 
 // findSharedTopics sets SharedBy on the dead letters whose destination may have several consumer groups. It blocks
 // those that are redirected to a topic without any, because nothing else shows that the worker reads that topic.

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 )
 
-// This file tests the sarama and kafka-go consumer loops that docs/own-loop.md links to.
+// This file tests the sarama and kafka-go consumer loops that examples/kafkaloop/README.md links to.
 
 // mailer is a stand-in for the mailer in examples/kafkaloop. That example's own tests cover its use of dedupe.Do.
 type mailer struct {

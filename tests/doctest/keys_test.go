@@ -109,7 +109,7 @@ func TestRejectedJSONRunsOnceAfterItIsCorrectedUnderTheSameKey(t *testing.T) {
 		w.Run(shippingJob(&parcels), rejected, corrected, rejected)
 		got := w.Outcomes[0]
 		if got.Reason != deadletter.MalformedBody ||
-			!strings.Contains(fmt.Sprint(got), "keys.md#rejected-json") {
+			!strings.Contains(fmt.Sprint(got), "dead-letters.md#rejected-json") {
 			t.Errorf("%s: got %+v, want a dead letter that links to the guide", body, got)
 		}
 		if parcels != 1 {

@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/queue"
 )
 
-// This file tests the advice in docs/steps.md on holding money during a transfer.
+// This file tests the advice in examples/payout/README.md on holding money during a transfer.
 
 // A heldPayout places a hold on the money and then transfers it. If the transfer is declined, it releases the hold.
 type heldPayout struct {

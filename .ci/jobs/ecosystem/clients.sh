@@ -8,7 +8,7 @@ ecosystem_clients() {
   producer_tests
 }
 
-# producer_tests runs the producers from docs/keys.md with the official AWS SDKs.
+# producer_tests runs the producers from docs/messages.md with the official AWS SDKs.
 producer_tests() {
   check 'install boto3' need_venv producers || return
   check "install AWS's SDK for Node" need_npm producers || return

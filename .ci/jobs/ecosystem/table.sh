@@ -1,4 +1,4 @@
-# Tests the AWS CLI commands and the CloudFormation template from docs/deploying.md on ministack.
+# Tests the AWS CLI commands and the CloudFormation template from docs/aws.md on ministack.
 # shellcheck shell=bash
 
 ecosystem_table() {
@@ -20,7 +20,7 @@ published_tables() { # URL
 # table_block NAME prints the block that follows the page's comment <!-- ci: table NAME -->.
 table_block() {
   awk -v mark="<!-- ci: table $1 -->" \
-    '$0 == mark { found = 1 } found && /^```/ { if (inside++) exit; next } inside' docs/deploying.md
+    '$0 == mark { found = 1 } found && /^```/ { if (inside++) exit; next } inside' docs/aws.md
 }
 
 table_from_commands() { # KIND STATUS

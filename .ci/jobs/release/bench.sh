@@ -1,5 +1,5 @@
 # Checks that allocations and calls per message have not increased, and that the benchmarks count correctly.
-# The only competing library that it builds is Watermill, which the handler in docs/own-loop.md needs.
+# The only competing library that it builds is Watermill, which the handler in examples/kafkaloop/README.md needs.
 # shellcheck shell=bash
 
 release_bench() {

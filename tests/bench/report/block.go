@@ -10,6 +10,7 @@ import (
 // The benchmarks write their results to these paths, which are relative to the repository's root.
 const (
 	outcomesPage = "docs/benchmarks.md"
+	slowPage     = "tests/bench/slow.md"
 	costsFolder  = "tests/bench/costs"
 	costsPage    = costsFolder + "/README.md"
 )

@@ -17,7 +17,7 @@ type SlowComparison struct {
 // UpdatePage updates the outcomes and the recovery times in the repository at root.
 func (c SlowComparison) UpdatePage(root string) error {
 	blocks := map[string]string{"slow": c.outcomeTables(), "recovery": c.timeTables()}
-	return replaceMarkdownBlocks(root, outcomesPage, blocks)
+	return replaceMarkdownBlocks(root, slowPage, blocks)
 }
 
 // String renders the outcomes and the recovery times as Markdown.

@@ -1,4 +1,4 @@
-// Package ownconfig is the example worker from docs/deploying.md that reuses an existing aws.Config and table.
+// Package ownconfig is the example worker from docs/aws.md that reuses an existing aws.Config and table.
 package ownconfig
 
 import (

@@ -78,7 +78,7 @@ func TestCostsMatchTheGoldenFile(t *testing.T) {
 
 func TestDeployingPageShowsTheCommonCosts(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../docs/deploying.md")
+	page, err := os.ReadFile("../../../docs/aws.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,12 +100,12 @@ func TestDeployingPageShowsTheCommonCosts(t *testing.T) {
 			t.Fatalf("no path is named %q", name)
 		}
 		if row := fmt.Sprintf("| %s | %g |", label, paths[i].want.write); !strings.Contains(string(page), row) {
-			t.Errorf("docs/deploying.md is missing the row %s", row)
+			t.Errorf("docs/aws.md is missing the row %s", row)
 		}
 	}
 }
 
-// The test checks the cost formula for large results in docs/deploying.md. It uses incompressible results so that they
+// The test checks the cost formula for large results in docs/aws.md. It uses incompressible results so that they
 // are stored at full size.
 func TestWriteUnitsFollowTheFormula(t *testing.T) {
 	t.Parallel()

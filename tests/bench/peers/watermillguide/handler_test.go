@@ -20,8 +20,8 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// This file tests the Watermill handler that docs/own-loop.md links to; see addHandler. It lives in the benchmark
-// module because that module already depends on Watermill.
+// This file tests the Watermill handler that examples/kafkaloop/README.md links to; see addHandler. It lives in the
+// benchmark module because that module already depends on Watermill.
 
 // slowBank is a fake provider that does not deduplicate. It pays on every request, and the first response for each key
 // is lost.
