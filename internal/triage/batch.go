@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 
+	"github.com/claimonce/claimonce/internal/bulkcall"
 	"github.com/claimonce/claimonce/ops/audit"
 )
 
@@ -18,14 +19,14 @@ type RateAndProgressOptions struct {
 	Progress func()
 }
 
-// mapConcurrently calls handle on the items with a [runner], and returns the results in order. It stops at the first
-// error.
-func mapConcurrently[T, R any](
+// MapConcurrently calls handle on the items with a [bulkcall.Runner], and returns the results in order. It stops at the
+// first error.
+func MapConcurrently[T, R any](
 	ctx context.Context, opts RateAndProgressOptions, items []T, handle func(T) (R, error),
 ) ([]R, error) {
 	results := make([]R, len(items))
 	var progressMu sync.Mutex
-	errs := newRunner(opts.PerSecond).run(ctx, len(items), nil, func(i int) (err error) {
+	errs := bulkcall.NewRunner(opts.PerSecond).Run(ctx, len(items), nil, func(i int) (err error) {
 		results[i], err = handle(items[i])
 		if err == nil && opts.Progress != nil {
 			progressMu.Lock()
@@ -40,14 +41,14 @@ func mapConcurrently[T, R any](
 	return results, joinFirstAndAuditErrors(errs)
 }
 
-// A recordReader reads records concurrently until its first error, and one at a time from then on. A throttled table
+// A RecordReader reads records concurrently until its first error, and one at a time from then on. A throttled table
 // may still allow that, and an operator has no flag to slow these reads down.
-type recordReader[T, R any] struct{ sequential bool }
+type RecordReader[T, R any] struct{ sequential bool }
 
-// readAll returns the results in order. With an error, it returns those that precede the failed read.
-func (r *recordReader[T, R]) readAll(ctx context.Context, items []T, read func(T) (R, error)) (results []R, _ error) {
+// ReadAll returns the results in order. With an error, it returns those that precede the failed read.
+func (r *RecordReader[T, R]) ReadAll(ctx context.Context, items []T, read func(T) (R, error)) (results []R, _ error) {
 	if !r.sequential {
-		results, err := mapConcurrently(ctx, RateAndProgressOptions{}, items, read)
+		results, err := MapConcurrently(ctx, RateAndProgressOptions{}, items, read)
 		if err == nil {
 			return results, nil
 		}
@@ -66,18 +67,18 @@ func (r *recordReader[T, R]) readAll(ctx context.Context, items []T, read func(T
 	return results, nil
 }
 
-// readUntilFull reads the items with a [recordReader] and visits the results in order, until room returns 0. Each visit
+// readUntilFull reads the items with a [RecordReader] and visits the results in order, until room returns 0. Each visit
 // may use up one unit of room. It reports whether any items are left.
 func readUntilFull[T, R any](
 	ctx context.Context, items []T, room func() int, read func(T) (R, error), visit func(R) error,
 ) (more bool, _ error) {
-	var reader recordReader[T, R]
+	var reader RecordReader[T, R]
 	for len(items) > 0 && room() > 0 {
-		n := min(len(items), room(), MaxConcurrentKeys)
+		n := min(len(items), room(), bulkcall.MaxConcurrentKeys)
 		if reader.sequential {
 			n = 1
 		}
-		results, readErr := reader.readAll(ctx, items[:n], read)
+		results, readErr := reader.ReadAll(ctx, items[:n], read)
 		for _, result := range results {
 			if err := visit(result); err != nil {
 				return false, err

@@ -83,7 +83,7 @@ func (s BookedSteps) planned() (steps []*BookedStep) {
 func (c *Client) PlanBooked(ctx context.Context, s BookedSteps, opts RateAndProgressOptions) ([]string, error) {
 	var mu sync.Mutex
 	warnings := map[string]bool{}
-	_, err := mapConcurrently(ctx, opts, s.planned(), func(b *BookedStep) (struct{}, error) {
+	_, err := MapConcurrently(ctx, opts, s.planned(), func(b *BookedStep) (struct{}, error) {
 		plan, _, err := c.planBookedStep(ctx, s, b)
 		mu.Lock()
 		defer mu.Unlock()
@@ -107,7 +107,7 @@ func (c *Client) RecordBooked(ctx context.Context, s BookedSteps, by Actor, opts
 			opts.Progress = nil // These steps have been counted.
 			backoff.Sleep(ctx, pause)
 		}
-		_, err := mapConcurrently(ctx, opts, steps, func(b *BookedStep) (struct{}, error) {
+		_, err := MapConcurrently(ctx, opts, steps, func(b *BookedStep) (struct{}, error) {
 			return struct{}{}, c.recordBookedStep(ctx, s, b, by)
 		})
 		if err != nil {

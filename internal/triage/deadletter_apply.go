@@ -3,6 +3,7 @@ package triage
 import (
 	"context"
 
+	"github.com/claimonce/claimonce/internal/bulkcall"
 	"github.com/claimonce/claimonce/internal/detachedctx"
 )
 
@@ -44,17 +45,17 @@ func (b *DeadLetterBatch) Apply(
 		}
 		return err
 	}
-	r := newRunner(perSecond)
-	r.awaitTurn(ctx) // Skip the first turn, so that a series of short runs cannot exceed the rate.
+	r := bulkcall.NewRunner(perSecond)
+	r.AwaitTurn(ctx) // Skip the first turn, so that a series of short runs cannot exceed the rate.
 	if !b.redriver.commitsOffsets() {
 		for _, round := range splitIntoRounds(deadLetters) {
-			r.run(ctx, len(round), nil, func(i int) error { return finish(round[i], action.apply(callCtx, round[i])) })
+			r.Run(ctx, len(round), nil, func(i int) error { return finish(round[i], action.apply(callCtx, round[i])) })
 		}
 		return context.Cause(ctx)
 	}
 	for len(deadLetters) > 0 && ctx.Err() == nil {
 		window := nextWindow(deadLetters, perSecond)
-		prepared := r.run(ctx, len(window),
+		prepared := r.Run(ctx, len(window),
 			func(i int) error { return action.admit(window[i]) },
 			func(i int) error { return action.prepare(callCtx, window[i]) })
 		action.performWindow(callCtx, window[:len(prepared)], prepared, finish)

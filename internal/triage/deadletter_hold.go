@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/bulkcall"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -14,7 +15,7 @@ import (
 // timeout while a batch is being read or handled, and releases the messages afterward.
 
 // maxConcurrentVisibilityChanges is how many messages are extended or released concurrently. It exceeds
-// [MaxConcurrentKeys] because the source combines these calls into batch requests.
+// [bulkcall.MaxConcurrentKeys] because the source combines these calls into batch requests.
 const maxConcurrentVisibilityChanges = 100
 
 // markSettled records that m was acked or nacked, so that the batch no longer extends or releases it.
@@ -112,8 +113,8 @@ func (b *DeadLetterBatch) releaseUntilStalled(ctx context.Context, messages []*q
 // delays only the rest of its own group.
 func callConcurrently(ctx context.Context, messages []*queue.Message, call func(*queue.Message)) {
 	groups := splitByGroup(messages)
-	r := runner{maxInFlight: maxConcurrentVisibilityChanges}
-	r.run(ctx, len(groups), nil, func(i int) error {
+	r := bulkcall.NewUnpacedRunner(maxConcurrentVisibilityChanges)
+	r.Run(ctx, len(groups), nil, func(i int) error {
 		for _, m := range groups[i] {
 			if ctx.Err() == nil {
 				call(m)

@@ -15,7 +15,7 @@ import (
 func (b *DeadLetterBatch) PreviewAgain(
 	ctx context.Context, deadLetters []DeadLetter,
 ) (map[*queue.Message]DeadLetter, error) {
-	previews, err := mapConcurrently(ctx, RateAndProgressOptions{}, deadLetters,
+	previews, err := MapConcurrently(ctx, RateAndProgressOptions{}, deadLetters,
 		func(l DeadLetter) (DeadLetter, error) { return b.client.PreviewRedrive(ctx, b.filter, l.Message) })
 	if err != nil {
 		return nil, err

@@ -112,7 +112,7 @@ func (c *Client) PlanEraseKeys(
 	if err != nil {
 		return nil, err
 	}
-	return mapConcurrently(ctx, opts, keys, func(key dedupe.Key) (EraseItem, error) {
+	return MapConcurrently(ctx, opts, keys, func(key dedupe.Key) (EraseItem, error) {
 		_, item, err := c.loadEraseItem(ctx, key)
 		return item, err
 	})
@@ -168,7 +168,7 @@ func (c *Client) Erase(
 			planned = append(planned, &plan[i])
 		}
 	}
-	_, err := mapConcurrently(ctx, opts, planned, func(item *EraseItem) (_ struct{}, err error) {
+	_, err := MapConcurrently(ctx, opts, planned, func(item *EraseItem) (_ struct{}, err error) {
 		*item, err = c.eraseItem(ctx, *item, filter, by)
 		return struct{}{}, err
 	})

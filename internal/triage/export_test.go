@@ -5,9 +5,6 @@ import "context"
 // ErrReadOnly exports errReadOnly for tests.
 var ErrReadOnly = errReadOnly
 
-// DescribeRedrivePrecondition is exported so that tests can call it on records that they have modified directly.
-var DescribeRedrivePrecondition = describeRedrivePrecondition
-
 // NewDeadLetterAction returns an action that consists of the two given stages.
 func NewDeadLetterAction(prepare, perform func(context.Context, DeadLetter) error) DeadLetterAction {
 	action := new(DeadLetterBatch).DiscardAction(Actor{}, false, nil)

@@ -61,7 +61,7 @@ func (c *Client) planImport(
 	if err != nil {
 		return ImportPlan{}, err
 	}
-	classes, err := mapConcurrently(ctx, opts, keys, func(key dedupe.Key) (importKeyClassification, error) {
+	classes, err := MapConcurrently(ctx, opts, keys, func(key dedupe.Key) (importKeyClassification, error) {
 		return c.classifyKeyForImport(ctx, key)
 	})
 	if err != nil {
@@ -100,7 +100,7 @@ func (c *Client) Import(
 	event := rules.OperatorOverride{
 		Action: rules.ActionImport, Operator: by.Name, Reason: by.Reason, Terminated: plan.AsTerminated,
 	}
-	classes, err := mapConcurrently(ctx, opts, keys, func(key dedupe.Key) (importKeyClassification, error) {
+	classes, err := MapConcurrently(ctx, opts, keys, func(key dedupe.Key) (importKeyClassification, error) {
 		_, err := c.writeDecision(ctx, store.Record{Key: key}, event, rules.ActionImport.String(), by.Reason)
 		return c.classifyKeyAfterImport(ctx, key, err)
 	})

@@ -95,7 +95,7 @@ func (c *Client) fitAdviceToSearchTime(a *OperatorAdvice, rec store.Record) {
 }
 
 func (a *OperatorAdvice) explainTerminatedEarly(rec store.Record) {
-	a.addText("An operator terminated it before anybody could know whether "+describeEffectInDoubt(rec)+" took effect.",
+	a.addText("An operator terminated it before anybody could know whether "+DescribeEffectInDoubt(rec)+" took effect.",
 		describePartialCompletion(rec), MayStillPayWarning, "No lookup will run, so an operator must resolve it.")
 	a.adviseProviderCheck(rec)
 }

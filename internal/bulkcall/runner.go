@@ -1,4 +1,5 @@
-package triage
+// Package bulkcall limits the rate and concurrency of the calls that an operator's bulk command makes.
+package bulkcall
 
 import (
 	"context"
@@ -18,22 +19,22 @@ const MaxConcurrentKeys = 16
 // requested, so a runner that never caught up would miss a high rate.
 const maxCatchUp = 20 * time.Millisecond
 
-// A runner makes the concurrent calls of a bulk command. It is not safe for concurrent use. It doesn't use x/time/rate,
+// A Runner makes the concurrent calls of a bulk command. It is not safe for concurrent use. It doesn't use x/time/rate,
 // because packages admin and console must depend only on the standard library.
 //
 // Invariants:
 //   - The rate may protect a provider, so a stall is not followed by a burst. Missed turns are dropped, and at most a
 //     second's worth of calls is in flight, because stalled calls resume together.
 //   - A call is never canceled because another has failed. A canceled write could be applied without its audit entry.
-type runner struct {
+type Runner struct {
 	maxInFlight int
 	interval    time.Duration // between the starts of two calls; 0 if the rate is unlimited
 	due         time.Time     // when the next call may start
 }
 
-// newRunner returns a runner that starts at most perSecond calls a second, or has no rate limit if that is 0.
-func newRunner(perSecond float64) *runner {
-	r := &runner{maxInFlight: MaxConcurrentKeys, due: time.Now()}
+// NewRunner returns a runner that starts at most perSecond calls a second, or has no rate limit if that is 0.
+func NewRunner(perSecond float64) *Runner {
+	r := &Runner{maxInFlight: MaxConcurrentKeys, due: time.Now()}
 	if perSecond > 0 {
 		r.maxInFlight = int(min(math.Ceil(perSecond), MaxConcurrentKeys))
 		r.interval = time.Duration(float64(time.Second) / perSecond)
@@ -41,10 +42,13 @@ func newRunner(perSecond float64) *runner {
 	return r
 }
 
-// run handles the items numbered 0 to n-1. It calls admit, which may be nil, for one item at a time, and then starts
+// NewUnpacedRunner returns a runner that has no rate limit, and at most maxInFlight calls in flight.
+func NewUnpacedRunner(maxInFlight int) *Runner { return &Runner{maxInFlight: maxInFlight} }
+
+// Run handles the items numbered 0 to n-1. It calls admit, which may be nil, for one item at a time, and then starts
 // that item's call. It starts no more once ctx is done or either function has failed. It waits for the calls in flight,
 // and returns the result of each item that it has reached.
-func (r *runner) run(ctx context.Context, n int, admit, call func(i int) error) []error {
+func (r *Runner) Run(ctx context.Context, n int, admit, call func(i int) error) []error {
 	var (
 		results = make([]error, n)
 		slots   = make(chan struct{}, r.maxInFlight)
@@ -54,7 +58,7 @@ func (r *runner) run(ctx context.Context, n int, admit, call func(i int) error) 
 	defer wg.Wait()
 	for i := range n {
 		slots <- struct{}{}
-		if !r.awaitTurn(ctx) || failed.Load() {
+		if !r.AwaitTurn(ctx) || failed.Load() {
 			return results[:i]
 		}
 		if admit != nil {
@@ -72,8 +76,8 @@ func (r *runner) run(ctx context.Context, n int, admit, call func(i int) error) 
 	return results
 }
 
-// awaitTurn waits until the rate allows another call. It returns false if ctx is done.
-func (r *runner) awaitTurn(ctx context.Context) bool {
+// AwaitTurn waits until the rate allows another call. It returns false if ctx is done.
+func (r *Runner) AwaitTurn(ctx context.Context) bool {
 	switch wait := time.Until(r.due); {
 	case wait > 0:
 		backoff.Sleep(ctx, wait)
