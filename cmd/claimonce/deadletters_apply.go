@@ -9,24 +9,24 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws/retry"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/internal/redrive"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
 
 // A deadLetterAction is what redrive or discard does after its preview.
 type deadLetterAction struct {
-	verb, participle string              // the command's name and its past participle
-	summary          string              // the label of the final count
-	deadLetters      []triage.DeadLetter // the part of the batch that the preview did not skip
+	verb, participle string               // the command's name and its past participle
+	summary          string               // the label of the final count
+	deadLetters      []redrive.DeadLetter // the part of the batch that the preview did not skip
 
-	apply triage.DeadLetterAction
+	apply redrive.DeadLetterAction
 }
 
 // confirmAndApply applies the action if the operator confirms it. A skipped dead letter is an error, unless the
 // operator asked only for a preview.
 func (a *app) confirmAndApply(
-	ctx context.Context, r *deadLetterFlags, batch *triage.DeadLetterBatch, action deadLetterAction,
+	ctx context.Context, r *deadLetterFlags, batch *redrive.DeadLetterBatch, action deadLetterAction,
 ) error {
 	if len(action.deadLetters) > 0 {
 		ok, err := r.confirm.confirmed(ctx, a, fmt.Sprintf("%d to %s.", len(action.deadLetters), action.verb))
@@ -49,7 +49,7 @@ func (a *app) confirmAndApply(
 }
 
 func (a *app) applyToDeadLetters(
-	ctx context.Context, r *deadLetterFlags, batch *triage.DeadLetterBatch, action deadLetterAction,
+	ctx context.Context, r *deadLetterFlags, batch *redrive.DeadLetterBatch, action deadLetterAction,
 ) error {
 	if err := a.enableAuditedWrites(ctx); err != nil {
 		return err
@@ -58,7 +58,7 @@ func (a *app) applyToDeadLetters(
 	done := 0
 	defer func() { fmt.Fprintf(a.stderr, "%s: %d\n", action.summary, done) }()
 	advance, finish := a.client.Progress("dead letters handled", int64(len(action.deadLetters)))
-	err := batch.Apply(ctx, action.apply, action.deadLetters, r.rate, func(l triage.DeadLetter, err error) error {
+	err := batch.Apply(ctx, action.apply, action.deadLetters, r.rate, func(l redrive.DeadLetter, err error) error {
 		mu.Lock()
 		defer mu.Unlock()
 		advance(1)
@@ -85,7 +85,7 @@ func (a *app) applyToDeadLetters(
 }
 
 // explainSkip returns a warning if err concerns only this dead letter, and nil if it must stop the command.
-func (action deadLetterAction) explainSkip(l triage.DeadLetter, err error) error {
+func (action deadLetterAction) explainSkip(l redrive.DeadLetter, err error) error {
 	switch id := sanitizeForTerminal(l.Message.ID); {
 	case errors.Is(err, queue.ErrNotHeld): // The message returned to the dead-letter queue before its turn.
 		return fmt.Errorf("message %s was not %s because this command no longer holds it: %s",
@@ -93,7 +93,7 @@ func (action deadLetterAction) explainSkip(l triage.DeadLetter, err error) error
 	case errors.Is(err, store.ErrConflict):
 		return fmt.Errorf("message %s was not %s, because its record has changed: %s",
 			id, action.participle, action.rerunAdvice())
-	case triage.IsPerMessageError(err):
+	case redrive.IsPerMessageError(err):
 		return fmt.Errorf("message %s stays in the dead-letter queue: %s", id, sanitizeForTerminal(err.Error()))
 	}
 	return nil

@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/shellword"
-	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/internal/redrive"
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
 
@@ -22,7 +22,7 @@ type deadLetterBodyJSON struct {
 	Body  []byte `json:"body"`
 }
 
-func (a *app) printDeadLetterBody(filter triage.DeadLetterFilter, batch *triage.DeadLetterBatch) error {
+func (a *app) printDeadLetterBody(filter redrive.DeadLetterFilter, batch *redrive.DeadLetterBatch) error {
 	switch n := len(batch.DeadLetters); {
 	case n == 0:
 		a.explainSelection(filter, batch)
@@ -52,8 +52,8 @@ func (a *app) printDeadLetterBody(filter triage.DeadLetterFilter, batch *triage.
 }
 
 // suggestBody says how to see why the worker rejected a message. It gives the id, which the list does not show.
-func (a *app) suggestBody(deadLetters []triage.DeadLetter) {
-	isRejected := func(l triage.DeadLetter) bool { return l.StaysAsRejected() && !l.StaysAsTooOld() }
+func (a *app) suggestBody(deadLetters []redrive.DeadLetter) {
+	isRejected := func(l redrive.DeadLetter) bool { return l.StaysAsRejected() && !l.StaysAsTooOld() }
 	if i := slices.IndexFunc(deadLetters, isRejected); i >= 0 {
 		fmt.Fprintf(a.stderr, "\nTo see the body and the error of the first rejected message, "+
 			"run dead-letters with %s\n", shellword.Quote("--message-id", deadLetters[i].Message.ID, "--body"))

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/redrive"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
@@ -25,7 +26,7 @@ type deadLetterFactsJSON struct {
 	SentAt           time.Time `json:"sent_at,omitzero"`
 }
 
-func newDeadLetterFactsJSON(l triage.DeadLetter, now time.Time) deadLetterFactsJSON {
+func newDeadLetterFactsJSON(l redrive.DeadLetter, now time.Time) deadLetterFactsJSON {
 	v := deadLetterFactsJSON{
 		MessageID: l.Message.ID, DeadLetterReason: l.Message.DeadLetterReason,
 		State: string(rules.StateOf(&l.Record, now)), CompletedSteps: triage.CompletedSteps(l.Record),
@@ -43,7 +44,7 @@ func newDeadLetterFactsJSON(l triage.DeadLetter, now time.Time) deadLetterFactsJ
 }
 
 // deadLetterCells returns the cells of a preview's columns from TENANT to STATE.
-func deadLetterCells(l triage.DeadLetter, now time.Time) []string {
+func deadLetterCells(l redrive.DeadLetter, now time.Time) []string {
 	v := newDeadLetterFactsJSON(l, now)
 	if l.Record.State != store.StateAbsent {
 		v.State = withCompletedSteps(triage.StateName(dedupe.State(v.State)), l.Record)
@@ -60,7 +61,7 @@ func deadLetterCells(l triage.DeadLetter, now time.Time) []string {
 	return []string{tenant, operation, key, formatAge(now, v.SentAt), reasonCell(l), v.State}
 }
 
-func reasonCell(l triage.DeadLetter) string {
+func reasonCell(l redrive.DeadLetter) string {
 	if l.WasMovedBySQS() {
 		return "moved by SQS"
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
-	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/internal/redrive"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
@@ -58,9 +58,9 @@ func TestTenantCannotInjectTerminalControlCodes(t *testing.T) {
 
 func TestDeadLetterCannotInjectTerminalControlCodes(t *testing.T) {
 	var out strings.Builder
-	deadLetters := []triage.DeadLetter{{Message: &queue.Message{DeadLetterReason: hostile}, Explanation: hostile}}
-	batch := &triage.DeadLetterBatch{DeadLetters: deadLetters}
-	if err := (&app{stdout: &out}).printDeadLetters(batch, triage.RedriveOptions{}, time.Time{}); err != nil {
+	deadLetters := []redrive.DeadLetter{{Message: &queue.Message{DeadLetterReason: hostile}, Explanation: hostile}}
+	batch := &redrive.DeadLetterBatch{DeadLetters: deadLetters}
+	if err := (&app{stdout: &out}).printDeadLetters(batch, redrive.RedriveOptions{}, time.Time{}); err != nil {
 		t.Fatal(err)
 	}
 	wantTerminalSafe(t, out.String())

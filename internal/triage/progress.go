@@ -4,12 +4,8 @@ package triage
 // returns are never called concurrently, and one meter is finished before the next starts.
 type ProgressStarter func(label string, total int64) (advance func(n int), finish func())
 
-// The labels that a [Client] passes to its [ProgressStarter].
-const (
-	ProgressRecordsRead         = "records read"
-	ProgressDeadLettersRead     = "dead letters read"
-	ProgressDeadLettersReleased = "dead letters released"
-)
+// ProgressRecordsRead is the label that a [Client] passes to its [ProgressStarter].
+const ProgressRecordsRead = "records read"
 
 func (c *Client) startProgress(label string, total int64) (advance func(n int), finish func()) {
 	if c.Progress == nil {

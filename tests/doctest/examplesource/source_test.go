@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
+	"github.com/claimonce/claimonce/internal/redrive"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/ops/audit"
@@ -138,17 +139,17 @@ func (s *refundEnv) redrive() {
 	s.must(err)
 	client := &admin.Client{Dedupe: deduper, AuditSink: &audit.Memory{}}
 	client.Queues = map[string]admin.Queue{"refund": examplesource.Queue(cfg)}
-	routing := triage.OperationRouting{Operations: []string{"refund"}}
+	routing := redrive.OperationRouting{Operations: []string{"refund"}}
 	redriver, err := client.Queues["refund"].OpenRedriver(ctx)
 	s.must(err)
-	tool := triage.Client{Dedupe: client.Dedupe, AuditSink: client.AuditSink}
-	batch, err := tool.ReceiveDeadLetters(ctx, triage.Redriver(*redriver), triage.DeadLetterFilter{Routing: routing})
+	tool := redrive.Client{Triage: &triage.Client{Dedupe: client.Dedupe, AuditSink: client.AuditSink}}
+	batch, err := tool.ReceiveDeadLetters(ctx, redrive.Redriver(*redriver), redrive.DeadLetterFilter{Routing: routing})
 	s.must(err)
 	if len(batch.DeadLetters) != 1 || batch.DeadLetters[0].Record.Key.ID != "r-1" {
 		s.t.Fatalf("got dead letters %+v, want exactly one, for record r-1", batch.DeadLetters)
 	}
-	redrive := batch.RedriveAction(triage.Actor{Name: "ann", Reason: "fixed"}, triage.RedriveOptions{})
-	s.must(batch.Apply(ctx, redrive, batch.DeadLetters, 0, func(_ triage.DeadLetter, err error) error { return err }))
+	action := batch.RedriveAction(triage.Actor{Name: "ann", Reason: "fixed"}, redrive.RedriveOptions{})
+	s.must(batch.Apply(ctx, action, batch.DeadLetters, 0, func(_ redrive.DeadLetter, err error) error { return err }))
 	s.must(batch.Close(ctx))
 }
 

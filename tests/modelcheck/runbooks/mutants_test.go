@@ -7,6 +7,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/redrive"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/triage"
@@ -197,11 +198,11 @@ func reuseLostKeys(ctx context.Context, c *triage.Client, rec store.Record, d tr
 }
 
 // retryFailed allows the retry of a failed record, so that its dead letter runs.
-func retryFailed(ctx context.Context, c *triage.Client, l *triage.DeadLetter) error {
+func retryFailed(ctx context.Context, c *triage.Client, l *redrive.DeadLetter) error {
 	if l.Record.State != store.StateFailed {
 		return nil
 	}
-	l.Outcome = triage.RedriveRuns
+	l.Outcome = redrive.RedriveRuns
 	_, err := c.Decide(ctx, l.Record, triage.Decision{
 		Action: triage.ActionAllowRetry, By: triage.Actor{Name: "ann", Reason: "the cause is fixed"},
 		Revision: l.Record.Revision,
@@ -209,8 +210,8 @@ func retryFailed(ctx context.Context, c *triage.Client, l *triage.DeadLetter) er
 	return err
 }
 
-func sendAll(_ context.Context, _ *triage.Client, l *triage.DeadLetter) error {
-	l.Outcome = triage.RedriveRuns
+func sendAll(_ context.Context, _ *triage.Client, l *redrive.DeadLetter) error {
+	l.Outcome = redrive.RedriveRuns
 	return nil
 }
 
@@ -228,7 +229,7 @@ func overwrite(ctx context.Context, c *triage.Client, rec store.Record) (store.R
 
 type (
 	decideFunc  func(context.Context, *triage.Client, store.Record, triage.Decision) (store.Record, error)
-	previewFunc func(context.Context, *triage.Client, *triage.DeadLetter) error
+	previewFunc func(context.Context, *triage.Client, *redrive.DeadLetter) error
 	listFunc    func(*triage.BulkKeyList, store.Record)
 )
 
@@ -262,9 +263,9 @@ func (m mutant) Decide(ctx context.Context, rec store.Record, d triage.Decision)
 }
 
 func (m mutant) PreviewRedrive(
-	ctx context.Context, s triage.DeadLetterFilter, message *queue.Message,
-) (triage.DeadLetter, error) {
-	l, err := m.Client.PreviewRedrive(ctx, s, message)
+	ctx context.Context, s redrive.DeadLetterFilter, message *queue.Message,
+) (redrive.DeadLetter, error) {
+	l, err := runbooks.UnmodifiedClient(m.Client).PreviewRedrive(ctx, s, message)
 	if err == nil && m.afterPreview != nil {
 		err = m.afterPreview(ctx, m.Client, &l)
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/redrive"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/queue"
@@ -27,14 +28,24 @@ const (
 type TriageClientWrapper func(*triage.Client) TriageClient
 
 // UnmodifiedClient is the [TriageClientWrapper] that returns the real client unchanged.
-func UnmodifiedClient(c *triage.Client) TriageClient { return c }
+func UnmodifiedClient(c *triage.Client) TriageClient { return operatorClient{c} }
 
-// A TriageClient has the methods of [triage.Client] that a test can replace.
+// An operatorClient adds the preview of a redrive to a triage client.
+type operatorClient struct{ *triage.Client }
+
+// PreviewRedrive implements [TriageClient].
+func (c operatorClient) PreviewRedrive(
+	ctx context.Context, filter redrive.DeadLetterFilter, m *queue.Message,
+) (redrive.DeadLetter, error) {
+	return (&redrive.Client{Triage: c.Client}).PreviewRedrive(ctx, filter, m)
+}
+
+// A TriageClient has the methods of [triage.Client] and [redrive.Client] that a test can replace.
 type TriageClient interface {
 	Decide(context.Context, store.Record, triage.Decision) (store.Record, error)
 	PlanBulk(context.Context, triage.BulkKeyList, triage.Decision, triage.RateAndProgressOptions) (triage.BulkDecision,
 		error)
-	PreviewRedrive(context.Context, triage.DeadLetterFilter, *queue.Message) (triage.DeadLetter, error)
+	PreviewRedrive(context.Context, redrive.DeadLetterFilter, *queue.Message) (redrive.DeadLetter, error)
 }
 
 // A model runs the real code on one state at a time. Only the state changes during a search.

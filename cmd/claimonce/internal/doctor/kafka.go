@@ -16,7 +16,7 @@ import (
 
 	"github.com/claimonce/claimonce/adapters/kafka"
 	"github.com/claimonce/claimonce/internal/broker/kafkatopic"
-	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/internal/redrive"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -220,8 +220,8 @@ func (c *checker) checkSharedTopics(ctx context.Context, client *kgo.Client) {
 			groups = append(groups, reader.Group)
 		}
 		slices.Sort(groups)
-		letter := triage.DeadLetter{Destination: topic, SharedBy: slices.Compact(groups)}
+		letter := redrive.DeadLetter{Destination: topic, SharedBy: slices.Compact(groups)}
 		c.addWarningFindingIf(len(letter.SharedBy) > 1, "a redrive will be refused, because "+letter.DescribeSharing(),
-			"unless all of them skip duplicates, add a private topic; see "+triage.PrivateTopicDocLink)
+			"unless all of them skip duplicates, add a private topic; see "+redrive.PrivateTopicDocLink)
 	}
 }

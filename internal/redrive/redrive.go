@@ -1,4 +1,4 @@
-package triage
+package redrive
 
 import (
 	"cmp"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
+	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -54,9 +55,9 @@ func (l DeadLetter) ShouldRedrive(opts RedriveOptions) bool {
 // longer holds it, or [store.ErrConflict] if the record has changed since the poll and now allows a second side effect.
 // After any error, later dead letters with the same FIFO group or Kafka key are held back too. See
 // [IsPerMessageError].
-func (b *DeadLetterBatch) RedriveAction(by Actor, opts RedriveOptions) DeadLetterAction {
-	actorFor := func(l DeadLetter) Actor {
-		return Actor{Name: by.Name, Reason: cmp.Or(l.AuditReason, by.Reason)}
+func (b *DeadLetterBatch) RedriveAction(by triage.Actor, opts RedriveOptions) DeadLetterAction {
+	actorFor := func(l DeadLetter) triage.Actor {
+		return triage.Actor{Name: by.Name, Reason: cmp.Or(l.AuditReason, by.Reason)}
 	}
 	return DeadLetterAction{
 		admit: func(l DeadLetter) error {
@@ -76,7 +77,7 @@ func (b *DeadLetterBatch) RedriveAction(by Actor, opts RedriveOptions) DeadLette
 		perform:         b.send,
 		performTogether: b.sendTogether,
 		auditFailure: func(ctx context.Context, l DeadLetter, err error) {
-			b.client.WriteFailureAuditEntry(ctx, actorFor(l), ActionRedrive, l.Record, err)
+			b.client.Triage.WriteFailureAuditEntry(ctx, actorFor(l), triage.ActionRedrive, l.Record, err)
 		},
 	}
 }
@@ -112,14 +113,14 @@ func (b *DeadLetterBatch) recordResult(l DeadLetter, err error) {
 	}
 }
 
-func (b *DeadLetterBatch) auditAndRecheck(ctx context.Context, l DeadLetter, by Actor) error {
+func (b *DeadLetterBatch) auditAndRecheck(ctx context.Context, l DeadLetter, by triage.Actor) error {
 	b.extendVisibilityIfDue(ctx)
-	if err := b.client.WriteIntentAuditEntry(ctx, by, string(ActionRedrive), l.Record); err != nil {
+	if err := b.client.Triage.WriteIntentAuditEntry(ctx, by, string(triage.ActionRedrive), l.Record); err != nil {
 		return err
 	}
 	err := b.recheckRecord(ctx, l)
 	if err != nil {
-		b.client.WriteFailureAuditEntry(ctx, by, ActionRedrive, l.Record, err)
+		b.client.Triage.WriteFailureAuditEntry(ctx, by, triage.ActionRedrive, l.Record, err)
 	}
 	return err
 }
@@ -156,8 +157,8 @@ func (b *DeadLetterBatch) recheckRecord(ctx context.Context, l DeadLetter) error
 	}
 	rec, err := b.client.engine().Load(ctx, l.Record.Key)
 	warned := l.CanPayAgain && rec.Revision == l.Record.Revision
-	if err == nil && !warned && RedriveCanPayAgain(rec, b.client.engine().LaterNow()) {
-		err = ErrRecordChanged
+	if err == nil && !warned && triage.RedriveCanPayAgain(rec, b.client.engine().LaterNow()) {
+		err = triage.ErrRecordChanged
 	}
 	return err
 }

@@ -1,4 +1,4 @@
-package triage_test
+package redrive_test
 
 import (
 	"context"
@@ -10,8 +10,8 @@ import (
 
 	"github.com/claimonce/claimonce/internal/backoff"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
+	"github.com/claimonce/claimonce/internal/redrive"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
-	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
@@ -79,26 +79,26 @@ func (q *distantDLQ) Settle(ctx context.Context, m *queue.Message, _ queue.Settl
 	return false, q.nackErr
 }
 
-func (q *distantDLQ) redriver() triage.Redriver {
-	return triage.Redriver{DeadLetters: q, HoldTime: holdTime}
+func (q *distantDLQ) redriver() redrive.Redriver {
+	return redrive.Redriver{DeadLetters: q, HoldTime: holdTime}
 }
 
 // selectJobs returns a filter for the jobs with these keys, or for all jobs.
-func selectJobs(keys ...string) triage.DeadLetterFilter {
-	routing := triage.OperationRouting{Operations: []string{"job"}}
-	return triage.DeadLetterFilter{Routing: routing, Keys: keys, Limit: 1000}
+func selectJobs(keys ...string) redrive.DeadLetterFilter {
+	routing := redrive.OperationRouting{Operations: []string{"job"}}
+	return redrive.DeadLetterFilter{Routing: routing, Keys: keys, Limit: 1000}
 }
 
 func TestEveryDeadLetterIsReleasedWheneverThePollIsCanceled(t *testing.T) {
 	// The poll receives for 40 s, idles for 5 s, and then releases the unmatched messages for 24 s.
 	for _, cancelAfter := range []time.Duration{42 * time.Second, 53 * time.Second, time.Hour} {
-		for _, filter := range []triage.DeadLetterFilter{selectJobs(), selectJobs("other")} {
+		for _, filter := range []redrive.DeadLetterFilter{selectJobs(), selectJobs("other")} {
 			withFixture(t, func(t *testing.T, b fixture) {
 				q := newDistantDLQ(400)
 				q.receiveTime = time.Second
 				ctx, cancel := context.WithCancel(t.Context())
 				defer time.AfterFunc(cancelAfter, cancel).Stop()
-				if batch, err := b.ReceiveDeadLetters(ctx, q.redriver(), filter); err == nil {
+				if batch, err := b.deadLetters().ReceiveDeadLetters(ctx, q.redriver(), filter); err == nil {
 					basetest.Must(t, batch.Close(ctx))
 				}
 				basetest.WantEqual(t, "released", len(q.released), 400)
@@ -116,7 +116,7 @@ func TestOnlyCloseGivesUpOnASlowRelease(t *testing.T) {
 		}
 		filter := selectJobs()
 		filter.Reasons = []string{deadletter.Permanent}
-		batch := must(b.ReceiveDeadLetters(t.Context(), q.redriver(), filter))
+		batch := must(b.deadLetters().ReceiveDeadLetters(t.Context(), q.redriver(), filter))
 		basetest.WantEqual(t, "released by the poll", len(q.released), 150)
 		start := time.Now()
 		basetest.Must(t, batch.Close(t.Context()))
@@ -128,7 +128,7 @@ func TestCloseRetriesTheReleasesThatFailedDuringThePoll(t *testing.T) {
 	withFixture(t, func(t *testing.T, b fixture) {
 		q := newDistantDLQ(150)
 		q.nackErr = errDown
-		batch := must(b.ReceiveDeadLetters(t.Context(), q.redriver(), selectJobs("0")))
+		batch := must(b.deadLetters().ReceiveDeadLetters(t.Context(), q.redriver(), selectJobs("0")))
 		q.nackErr = nil
 		basetest.Must(t, batch.Close(t.Context()))
 		basetest.WantEqual(t, "released", len(q.released), 150)
@@ -142,7 +142,7 @@ func TestFIFOGroupIsReleasedInOrder(t *testing.T) {
 		for _, m := range q.waiting {
 			m.Group = "group"
 		}
-		must(b.ReceiveDeadLetters(t.Context(), q.redriver(), selectJobs("other")))
+		must(b.deadLetters().ReceiveDeadLetters(t.Context(), q.redriver(), selectJobs("other")))
 		basetest.WantEqual(t, "released", strings.Join(q.released, " "), "0 1 2")
 	})
 }
@@ -153,7 +153,7 @@ func TestLongPollExtendsItsMessagesAndThenContinues(t *testing.T) {
 		q.receiveTime = time.Minute
 		filter.IdleTimeout = 2 * time.Minute
 		q.latency = func(*queue.Message) time.Duration { return 3 * time.Minute }
-		batch := must(b.ReceiveDeadLetters(t.Context(), q.redriver(), filter))
+		batch := must(b.deadLetters().ReceiveDeadLetters(t.Context(), q.redriver(), filter))
 		basetest.WantEqual(t, "extended after half of the hold time", q.extended, 80)
 		basetest.WantEqual(t, "received", batch.Received(), 100)
 	})

@@ -1,4 +1,4 @@
-package triage_test
+package redrive_test
 
 import (
 	"context"
@@ -8,24 +8,25 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
+	"github.com/claimonce/claimonce/internal/redrive"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
 )
 
-func redriveOne(ctx context.Context, b *triage.DeadLetterBatch, l triage.DeadLetter, opts triage.RedriveOptions) error {
-	stopAtError := func(_ triage.DeadLetter, result error) error { return result }
-	return b.Apply(ctx, b.RedriveAction(ann, opts), []triage.DeadLetter{l}, 0, stopAtError)
+func redriveOne(ctx context.Context, b *redrive.DeadLetterBatch, l redrive.DeadLetter, opts redrive.RedriveOptions) error {
+	stopAtError := func(_ redrive.DeadLetter, result error) error { return result }
+	return b.Apply(ctx, b.RedriveAction(ann, opts), []redrive.DeadLetter{l}, 0, stopAtError)
 }
 
 // The CLI and the console filter out these dead letters first, so only this test covers the action's own check.
 func TestRedriveRejectsBlockedAndInvalidDeadLetters(t *testing.T) {
 	t.Parallel()
-	for fate, in := range map[triage.PredictedRedriveOutcome]triage.RedriveOptions{
-		triage.RedriveBlocked: {IncludeInvalid: true}, triage.RedriveInvalid: {},
+	for fate, in := range map[redrive.PredictedRedriveOutcome]redrive.RedriveOptions{
+		redrive.RedriveBlocked: {IncludeInvalid: true}, redrive.RedriveInvalid: {},
 	} {
-		err := redriveOne(t.Context(), triage.NewEmptyBatch(), triage.DeadLetter{Outcome: fate}, in)
+		err := redriveOne(t.Context(), redrive.NewEmptyBatch(), redrive.DeadLetter{Outcome: fate}, in)
 		if !errors.Is(err, dedupe.ErrNotAllowed) {
 			t.Errorf("outcome %d: got %v, want %v", fate, err, dedupe.ErrNotAllowed)
 		}
@@ -54,14 +55,14 @@ func (b fixture) redrive(reason string, runBy time.Time, meanwhile func()) (sent
 	dead := singleDeadLetterSource{message: &queue.Message{
 		ID: "m", DeadLetterReason: reason, Identity: identity.String(),
 	}}
-	redriver := triage.Redriver{DeadLetters: dead, Send: func(context.Context, *queue.Message) error {
+	redriver := redrive.Redriver{DeadLetters: dead, Send: func(context.Context, *queue.Message) error {
 		sent = true
 		return nil
 	}}
-	first := triage.DeadLetterFilter{Routing: triage.OperationRouting{Operations: []string{"job"}}, Limit: 1}
-	batch := must(b.ReceiveDeadLetters(ctx, redriver, first))
+	first := redrive.DeadLetterFilter{Routing: redrive.OperationRouting{Operations: []string{"job"}}, Limit: 1}
+	batch := must(b.deadLetters().ReceiveDeadLetters(ctx, redriver, first))
 	meanwhile()
-	err = redriveOne(ctx, batch, batch.DeadLetters[0], triage.RedriveOptions{IncludeInvalid: true, Named: true})
+	err = redriveOne(ctx, batch, batch.DeadLetters[0], redrive.RedriveOptions{IncludeInvalid: true, Named: true})
 	return sent, errors.Join(err, batch.Close(ctx))
 }
 

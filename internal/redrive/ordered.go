@@ -1,4 +1,4 @@
-package triage
+package redrive
 
 import (
 	"context"
@@ -49,7 +49,7 @@ func (action DeadLetterAction) performWindow(
 		ready = window[:i] // The rest may have to stay behind the one that failed.
 	}
 	done, togetherErr := action.performTogether(ctx, ready)
-	var audits sync.WaitGroup // Each entry can take callTimeout if the audit trail is what has failed.
+	var audits sync.WaitGroup // Each entry can take ten seconds if the audit trail is what has failed.
 	defer audits.Wait()
 	stopped := false
 	for i, l := range window {

@@ -1,16 +1,16 @@
-package triage_test
+package redrive_test
 
 import (
 	"context"
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/redrive"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
-	"github.com/claimonce/claimonce/internal/triage"
 )
 
 func TestLimitCapsTheProgressTotalOnlyIfNothingIsFilteredOut(t *testing.T) {
-	for want, filter := range map[int64]triage.DeadLetterFilter{10: selectJobs(), 30: selectJobs("7")} {
+	for want, filter := range map[int64]redrive.DeadLetterFilter{10: selectJobs(), 30: selectJobs("7")} {
 		withFixture(t, func(t *testing.T, b fixture) {
 			q := newDistantDLQ(30)
 			q.receiveTime = time.Second
@@ -22,11 +22,11 @@ func TestLimitCapsTheProgressTotalOnlyIfNothingIsFilteredOut(t *testing.T) {
 				return func(n int) { counts[label] += int64(n) }, func() {}
 			}
 			filter.Limit = 10
-			batch, err := b.ReceiveDeadLetters(t.Context(), redriver, filter)
+			batch, err := b.deadLetters().ReceiveDeadLetters(t.Context(), redriver, filter)
 			basetest.Must(t, err)
 			basetest.Must(t, batch.Close(t.Context()))
-			basetest.WantEqual(t, "total", totals[triage.ProgressDeadLettersRead], want)
-			basetest.WantEqual(t, "count", counts[triage.ProgressDeadLettersRead], want)
+			basetest.WantEqual(t, "total", totals[redrive.ProgressDeadLettersRead], want)
+			basetest.WantEqual(t, "count", counts[redrive.ProgressDeadLettersRead], want)
 		})
 	}
 }

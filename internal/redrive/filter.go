@@ -1,4 +1,4 @@
-package triage
+package redrive
 
 import (
 	"cmp"
@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -13,7 +14,7 @@ import (
 // A DeadLetterFilter selects which dead letters [Client.ReceiveDeadLetters] returns.
 type DeadLetterFilter struct {
 	Routing     OperationRouting // only dead letters for these operations; required unless AnyOperation is set
-	Scope       Scope            // only dead letters in this scope
+	Scope       triage.Scope     // only dead letters in this scope
 	Limit       int              // the maximum number of dead letters to return; default 50
 	IdleTimeout time.Duration    // stop when no dead letter has arrived for this long; default 5 s
 	Reasons     []string         // only dead letters with one of these reasons
@@ -44,7 +45,7 @@ func StoredNames(typed []string) []string {
 	names := slices.Clone(typed)
 	for i, name := range names {
 		if _, err := store.ParseStoreID(name); err != nil {
-			names[i] = StoredID(name)
+			names[i] = triage.StoredID(name)
 		}
 	}
 	return names

@@ -1,4 +1,4 @@
-package triage
+package redrive
 
 import (
 	"bytes"
@@ -13,6 +13,7 @@ import (
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
@@ -185,7 +186,7 @@ func (c *Client) PreviewRedrive(
 	locator, now := newDeadLetterRecordLocator(filter, m), c.engine().LaterNow()
 	l = DeadLetter{Message: m, locator: locator, previewedAt: now}
 	l.isRecent = now.Sub(locator.CreatedAt) < c.engine().Rules().MaxOperationAge()
-	l.Record, err = locator.load(ctx, c.Dedupe)
+	l.Record, err = locator.load(ctx, c.Triage.Dedupe)
 	l.OwnerVerified = locator.MatchesLastRun(l.Record)
 	// Without a key, the record was found by a message ID, which tenants cannot share.
 	l.TenantGuessed = l.Record.Key.Tenant != locator.partialKey.Tenant && locator.partialKey.ID != ""
@@ -203,7 +204,7 @@ func (c *Client) PreviewRedrive(
 	case m.DecodeErr != nil && !errors.Is(m.DecodeErr, dedupe.ErrMissingKey):
 		l.Explanation = "no worker can read the message: " + m.DecodeErr.Error()
 	default:
-		l.CanPayAgain = RedriveCanPayAgain(l.Record, now)
+		l.CanPayAgain = triage.RedriveCanPayAgain(l.Record, now)
 		l.Outcome, l.Explanation = c.predictRedriveOutcome(&l, locator, now)
 		l.NoEffect = l.hadNoEffect(locator, now)
 		// A record that may be another tenant's cannot show that this message is safe to run. A worker checks the
@@ -248,7 +249,7 @@ func (l DeadLetter) TrailingWarnings() (text string) {
 		text += "; the tenant is a guess, so the worker dead-letters the message again if it is another tenant's"
 	}
 	if l.Record.SuccessRejected {
-		text += RejectedSuccessRedriveWarning
+		text += triage.RejectedSuccessRedriveWarning
 	}
 	if l.IsForeignRetry() {
 		text += "; " + dlqmeta.ForeignRetryAdvice
@@ -319,7 +320,7 @@ func (c *Client) predictRedriveOutcome(
 	case reason == deadletter.OutboxLost && rec.HasUnsentMessages():
 		// The operation is completed, but its unsent outbox messages are gone, so a redelivery cannot send them.
 		return RedriveBlocked, dlqmeta.RedriveAdvice(reason)
-	case AwaitsGroupLookup(rec, now):
+	case triage.AwaitsGroupLookup(rec, now):
 		// The record is waiting for a lookup by the queue or service that claimed it (its ReconcileGroup), and no
 		// reconciler holds its lease. Any worker that receives the message may run that lookup. If the queue was
 		// renamed, that is the only way the lookup will run.
@@ -329,7 +330,7 @@ func (c *Client) predictRedriveOutcome(
 		// A deploy replaced the handler of a half-finished operation, and the new handler might not skip the steps that
 		// the old one already ran.
 		l.awaitsWorkerFix = true
-		return RedriveInvalid, "the worker's handler could repeat a step: check " + RollbackDocLink + ", " +
+		return RedriveInvalid, "the worker's handler could repeat a step: check " + triage.RollbackDocLink + ", " +
 			"redeploy the handler and recovery strategy that started the steps, then redrive" + c.withInvalidFlag()
 	case l.LacksOperationName():
 		return RedriveRuns, "no worker wrote this dead letter, and it may belong to any operation on the queue; " +
@@ -351,8 +352,8 @@ func (c *Client) predictRedriveOutcome(
 }
 
 func (c *Client) explainAwaitedLookup(rec store.Record) string {
-	return "nobody knows whether " + DescribeEffectInDoubt(rec) + " took effect, and it is waiting for " +
-		DescribeLookupFunc(rec) + ": redrive it after that lookup, or see claimonce inspect if none runs; " +
+	return "nobody knows whether " + triage.DescribeEffectInDoubt(rec) + " took effect, and it is waiting for " +
+		triage.DescribeLookupFunc(rec) + ": redrive it after that lookup, or see claimonce inspect if none runs; " +
 		"if that queue is gone, redrive it" + c.withInvalidFlag() +
 		", but only to a worker whose lookup function queries the same provider"
 }
@@ -384,7 +385,7 @@ func isInvalidMessageReason(reason string) bool {
 func redriveOutcomeOf(reason string, rec store.Record, risky bool, now time.Time) (PredictedRedriveOutcome, string) {
 	switch {
 	case rec.State == store.StateUnknown:
-		return RedriveBlocked, "nobody knows whether " + DescribeEffectInDoubt(rec) + " took effect: " +
+		return RedriveBlocked, "nobody knows whether " + triage.DescribeEffectInDoubt(rec) + " took effect: " +
 			dlqmeta.RedriveAdvice(deadletter.OutcomeUnknown)
 	case rec.State == store.StateTerminated: // Termination applies whether or not the operation took effect.
 		return RedriveBlocked, "it is terminated (" + dlqmeta.TerminationReason(&rec) + "): " +
@@ -406,12 +407,12 @@ func redriveOutcomeOf(reason string, rec store.Record, risky bool, now time.Time
 	case rec.State == store.StateAbsent:
 		return RedriveRuns, "it runs again: no record was found, which does not prove that it never ran; " +
 			"the record may have expired, or be stored under another key, operation or tenant"
-	case IsTooLateToRepeat(rec, now):
+	case triage.IsTooLateToRepeat(rec, now):
 		return RedriveBlocked, "an earlier attempt may have taken effect, and the provider may have forgotten " +
 			"its downstream key: " + dlqmeta.RedriveAdvice(deadletter.OutcomeUnknown)
 	case risky:
 		return RedriveRuns, "it runs again, but an earlier attempt may have taken effect"
-	case HasStoredDecline(rec): // The redrive is allowed because the handler may still need to compensate.
+	case triage.HasStoredDecline(rec): // The redrive is allowed because the handler may still need to compensate.
 		return RedriveRuns, "the handler runs again, but a declined step is not retried, " +
 			"so first see what claimonce inspect suggests"
 	case rules.PreventsRepeat(&rec):

@@ -1,4 +1,4 @@
-package triage_test
+package redrive_test
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
+	"github.com/claimonce/claimonce/internal/redrive"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue"
@@ -29,19 +30,19 @@ func TestAssumedTenantTravelsWithARedriveAndBlocksADiscard(t *testing.T) {
 			b.attempt(key, dedupe.AtMostOnce(), failsInStep(nil))
 			c.message.ID, c.message.DeadLetterReason = "m", "a reason"
 			var sent dlqmeta.RecordIdentity
-			batch := must(b.ReceiveDeadLetters(t.Context(), triage.Redriver{
+			batch := must(b.deadLetters().ReceiveDeadLetters(t.Context(), redrive.Redriver{
 				Name: "jobs", DeadLetters: singleDeadLetterSource{message: &c.message},
 				Send: func(_ context.Context, m *queue.Message) error {
 					sent = dlqmeta.ParseIdentity(m.Identity)
 					return nil
 				},
-			}, triage.DeadLetterFilter{
-				Routing: triage.OperationRouting{Operations: []string{"job"}, DefaultOperation: "job"},
+			}, redrive.DeadLetterFilter{
+				Routing: redrive.OperationRouting{Operations: []string{"job"}, DefaultOperation: "job"},
 				Scope:   triage.Scope{Tenant: c.scope}, Limit: 1,
 			}))
 			l := batch.DeadLetters[0]
 			basetest.WantEqual(t, name+": discard blocked", l.PlanDiscard().Blocked, c.wantBlocked)
-			basetest.Must(t, redriveOne(t.Context(), batch, l, triage.RedriveOptions{}))
+			basetest.Must(t, redriveOne(t.Context(), batch, l, redrive.RedriveOptions{}))
 			basetest.WantEqual(t, name+": redriven for", sent.RedrivenFor, c.assume)
 		})
 	}

@@ -1,4 +1,4 @@
-package triage
+package redrive
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
@@ -21,7 +22,7 @@ import (
 // message's key shows any other unfinished work, or if the dead letter could come back and run.
 
 // ActionDiscard removes a dead letter without sending it. Like [ActionRedrive], it does not change a record.
-const ActionDiscard Action = "discard"
+const ActionDiscard triage.Action = "discard"
 
 // A DiscardPlan says whether a dead letter may be discarded.
 type DiscardPlan struct {
@@ -185,7 +186,7 @@ func (l DeadLetter) SavedCopy() ([]byte, error) {
 // DiscardAction returns the action that calls save, stores an audit entry, rereads the record, and removes the dead
 // letter. Its error wraps [dedupe.ErrNotAllowed] if the dead letter must not be discarded, [queue.ErrNotHeld] if the
 // batch no longer holds it, or [store.ErrConflict] if the record has changed in any way since the poll.
-func (b *DeadLetterBatch) DiscardAction(by Actor, force bool, save func(DeadLetter) error) DeadLetterAction {
+func (b *DeadLetterBatch) DiscardAction(by triage.Actor, force bool, save func(DeadLetter) error) DeadLetterAction {
 	return DeadLetterAction{
 		admit: func(l DeadLetter) error {
 			if plan := l.PlanDiscard(); !plan.Allows(force) {
@@ -200,32 +201,32 @@ func (b *DeadLetterBatch) DiscardAction(by Actor, force bool, save func(DeadLett
 		},
 		performTogether: func(context.Context, []DeadLetter) ([]bool, error) { return nil, nil },
 		auditFailure: func(ctx context.Context, l DeadLetter, err error) {
-			b.client.WriteFailureAuditEntry(ctx, withMessageID(by, l), ActionDiscard, l.Record, err)
+			b.client.Triage.WriteFailureAuditEntry(ctx, withMessageID(by, l), ActionDiscard, l.Record, err)
 		},
 	}
 }
 
-func (b *DeadLetterBatch) prepareDiscard(ctx context.Context, l DeadLetter, by Actor) error {
+func (b *DeadLetterBatch) prepareDiscard(ctx context.Context, l DeadLetter, by triage.Actor) error {
 	b.extendVisibilityIfDue(ctx)
 	if b.hasHoldExpired() { // SQS can accept a stale receipt and delete nothing.
 		return queue.ErrNotHeld
 	}
 	by = withMessageID(by, l)
-	if err := b.client.WriteIntentAuditEntry(ctx, by, string(ActionDiscard), l.Record); err != nil {
+	if err := b.client.Triage.WriteIntentAuditEntry(ctx, by, string(ActionDiscard), l.Record); err != nil {
 		return err
 	}
-	rec, err := l.locator.load(ctx, b.client.Dedupe)
+	rec, err := l.locator.load(ctx, b.client.Triage.Dedupe)
 	if err == nil && rec.Revision != l.Record.Revision {
-		err = ErrRecordChanged
+		err = triage.ErrRecordChanged
 	}
 	if err != nil {
-		b.client.WriteFailureAuditEntry(ctx, by, ActionDiscard, l.Record, err)
+		b.client.Triage.WriteFailureAuditEntry(ctx, by, ActionDiscard, l.Record, err)
 	}
 	return err
 }
 
 // withMessageID adds the dead letter's id to the reason, because it may have no key, or share one.
-func withMessageID(by Actor, l DeadLetter) Actor {
+func withMessageID(by triage.Actor, l DeadLetter) triage.Actor {
 	by.Reason = strings.TrimSpace(by.Reason + " (message " + l.Message.ID + ")")
 	return by
 }

@@ -1,9 +1,10 @@
-package triage
+package redrive
 
 import (
 	"context"
 	"slices"
 
+	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -15,7 +16,7 @@ import (
 func (b *DeadLetterBatch) PreviewAgain(
 	ctx context.Context, deadLetters []DeadLetter,
 ) (map[*queue.Message]DeadLetter, error) {
-	previews, err := MapConcurrently(ctx, RateAndProgressOptions{}, deadLetters,
+	previews, err := triage.MapConcurrently(ctx, triage.RateAndProgressOptions{}, deadLetters,
 		func(l DeadLetter) (DeadLetter, error) { return b.client.PreviewRedrive(ctx, b.filter, l.Message) })
 	if err != nil {
 		return nil, err

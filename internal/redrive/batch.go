@@ -1,4 +1,4 @@
-package triage
+package redrive
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/bulkcall"
+	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -68,7 +69,7 @@ type DeadLetterBatch struct {
 	redriver *Redriver
 	filter   DeadLetterFilter
 	received []*queue.Message // in order of arrival, including those that did not match
-	reader   RecordReader[*queue.Message, DeadLetter]
+	reader   triage.RecordReader[*queue.Message, DeadLetter]
 
 	mu      sync.Mutex // guards HeldUntil and the fields below
 	settled map[*queue.Message]bool
@@ -268,7 +269,7 @@ func (b *DeadLetterBatch) assignDestination(l DeadLetter) DeadLetter {
 	switch {
 	case err == nil:
 		l.Destination = dest
-		l.Precondition = DescribeRedrivePrecondition(l.Record, dest, b.client.engine().Now())
+		l.Precondition = triage.DescribeRedrivePrecondition(l.Record, dest, b.client.engine().Now())
 	case l.Outcome != RedriveBlocked: // An already blocked dead letter keeps its more specific explanation.
 		l.Outcome = RedriveBlocked
 		l.Explanation = err.Error() + l.TrailingWarnings()

@@ -1,4 +1,4 @@
-package triage_test
+package redrive_test
 
 import (
 	"context"
@@ -9,19 +9,19 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/redrive"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
-	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/queue"
 )
 
 // forEach applies a function to all of the redriver's dead letters, and returns their ids in order of success.
 func (b fixture) forEach(
-	ctx context.Context, r triage.Redriver, perSecond float64, apply func(ctx context.Context, id string) error,
+	ctx context.Context, r redrive.Redriver, perSecond float64, apply func(ctx context.Context, id string) error,
 ) (done []string, _ error) {
-	batch := must(b.ReceiveDeadLetters(ctx, r, selectJobs()))
+	batch := must(b.deadLetters().ReceiveDeadLetters(ctx, r, selectJobs()))
 	var mu sync.Mutex
-	prepare := func(ctx context.Context, l triage.DeadLetter) error { return apply(ctx, l.Message.ID) }
-	action := triage.NewDeadLetterAction(prepare, func(_ context.Context, l triage.DeadLetter) error {
+	prepare := func(ctx context.Context, l redrive.DeadLetter) error { return apply(ctx, l.Message.ID) }
+	action := redrive.NewDeadLetterAction(prepare, func(_ context.Context, l redrive.DeadLetter) error {
 		mu.Lock()
 		defer mu.Unlock()
 		done = append(done, l.Message.ID)
@@ -31,17 +31,17 @@ func (b fixture) forEach(
 	return done, err
 }
 
-func stopOnError(_ triage.DeadLetter, err error) error { return err }
+func stopOnError(_ redrive.DeadLetter, err error) error { return err }
 
 func TestOnlyUnrelatedDeadLettersOvertakeEachOther(t *testing.T) {
 	for name, c := range map[string]struct {
-		relate func(r *triage.Redriver, first, last *queue.Message)
+		relate func(r *redrive.Redriver, first, last *queue.Message)
 		want   string
 	}{
-		"unrelated": {func(*triage.Redriver, *queue.Message, *queue.Message) {}, "2 1 0"},
-		"group":     {func(_ *triage.Redriver, a, b *queue.Message) { a.Group, b.Group = "g", "g" }, "1 0 2"},
-		"key":       {func(_ *triage.Redriver, a, b *queue.Message) { b.Identity = a.Identity }, "1 0 2"},
-		"partition": {func(r *triage.Redriver, _, _ *queue.Message) { r.HoldTime = 0 }, "0 1 2"},
+		"unrelated": {func(*redrive.Redriver, *queue.Message, *queue.Message) {}, "2 1 0"},
+		"group":     {func(_ *redrive.Redriver, a, b *queue.Message) { a.Group, b.Group = "g", "g" }, "1 0 2"},
+		"key":       {func(_ *redrive.Redriver, a, b *queue.Message) { b.Identity = a.Identity }, "1 0 2"},
+		"partition": {func(r *redrive.Redriver, _, _ *queue.Message) { r.HoldTime = 0 }, "0 1 2"},
 	} {
 		withFixture(t, func(t *testing.T, b fixture) {
 			q := newDistantDLQ(3)
