@@ -20,13 +20,13 @@ type deadLetterAction struct {
 	summary          string               // the label of the final count
 	deadLetters      []redrive.DeadLetter // the part of the batch that the preview did not skip
 
-	apply redrive.DeadLetterAction
+	apply redrive.Action
 }
 
 // confirmAndApply applies the action if the operator confirms it. A skipped dead letter is an error, unless the
 // operator asked only for a preview.
 func (a *app) confirmAndApply(
-	ctx context.Context, r *deadLetterFlags, batch *redrive.DeadLetterBatch, action deadLetterAction,
+	ctx context.Context, r *deadLetterFlags, batch *redrive.Batch, action deadLetterAction,
 ) error {
 	if len(action.deadLetters) > 0 {
 		ok, err := r.confirm.confirmed(ctx, a, fmt.Sprintf("%d to %s.", len(action.deadLetters), action.verb))
@@ -49,7 +49,7 @@ func (a *app) confirmAndApply(
 }
 
 func (a *app) applyToDeadLetters(
-	ctx context.Context, r *deadLetterFlags, batch *redrive.DeadLetterBatch, action deadLetterAction,
+	ctx context.Context, r *deadLetterFlags, batch *redrive.Batch, action deadLetterAction,
 ) error {
 	if err := a.enableAuditedWrites(ctx); err != nil {
 		return err

@@ -22,7 +22,7 @@ type deadLetterBodyJSON struct {
 	Body  []byte `json:"body"`
 }
 
-func (a *app) printDeadLetterBody(filter redrive.DeadLetterFilter, batch *redrive.DeadLetterBatch) error {
+func (a *app) printDeadLetterBody(filter redrive.Filter, batch *redrive.Batch) error {
 	switch n := len(batch.DeadLetters); {
 	case n == 0:
 		a.explainSelection(filter, batch)

@@ -24,7 +24,7 @@ const (
 
 // awaitSQSCount waits for the approximate SQS message count to catch up if dead letters appear to have been missed. The
 // count may still include messages that the previous redrive removed.
-func (a *app) awaitSQSCount(ctx context.Context, filter redrive.DeadLetterFilter, batch *redrive.DeadLetterBatch) {
+func (a *app) awaitSQSCount(ctx context.Context, filter redrive.Filter, batch *redrive.Batch) {
 	if !hasMissedDeadLetters(filter, batch) {
 		return
 	}
@@ -38,7 +38,7 @@ func (a *app) awaitSQSCount(ctx context.Context, filter redrive.DeadLetterFilter
 }
 
 // hasMissedDeadLetters reports whether there are unread dead letters that the command should have received.
-func hasMissedDeadLetters(filter redrive.DeadLetterFilter, batch *redrive.DeadLetterBatch) bool {
+func hasMissedDeadLetters(filter redrive.Filter, batch *redrive.Batch) bool {
 	switch {
 	case batch.Unread == 0, filter.IsLimitReached(batch):
 		return false
@@ -52,7 +52,7 @@ func hasMissedDeadLetters(filter redrive.DeadLetterFilter, batch *redrive.DeadLe
 
 // reportUnread returns an error if the command missed dead letters that it should have read. If the unread ones are
 // expected, it only prints the counts.
-func (a *app) reportUnread(filter redrive.DeadLetterFilter, batch *redrive.DeadLetterBatch, consoleCommand string) error {
+func (a *app) reportUnread(filter redrive.Filter, batch *redrive.Batch, consoleCommand string) error {
 	if batch.CountErr != nil {
 		err := fmt.Errorf("the dead letters could not be counted, so some may have been missed: %w", batch.CountErr)
 		switch {
@@ -81,7 +81,7 @@ func (a *app) reportUnread(filter redrive.DeadLetterFilter, batch *redrive.DeadL
 	return nil
 }
 
-func adviceForUnread(batch *redrive.DeadLetterBatch) string {
+func adviceForUnread(batch *redrive.Batch) string {
 	const held = "a console or another command may be holding them; try again when that process has finished"
 	const orDelayed = ", or after 15 minutes if the process was killed or the dead-letter queue has DelaySeconds"
 	switch {
@@ -93,7 +93,7 @@ func adviceForUnread(batch *redrive.DeadLetterBatch) string {
 	return held + orDelayed
 }
 
-func describeEmptyBatch(batch *redrive.DeadLetterBatch) string {
+func describeEmptyBatch(batch *redrive.Batch) string {
 	if batch.Unread > 0 || batch.CountErr != nil || batch.Unidentified > 0 {
 		return "nothing to show, but there may be dead letters that could not be read"
 	}

@@ -59,8 +59,8 @@ func TestTenantCannotInjectTerminalControlCodes(t *testing.T) {
 func TestDeadLetterCannotInjectTerminalControlCodes(t *testing.T) {
 	var out strings.Builder
 	deadLetters := []redrive.DeadLetter{{Message: &queue.Message{DeadLetterReason: hostile}, Explanation: hostile}}
-	batch := &redrive.DeadLetterBatch{DeadLetters: deadLetters}
-	if err := (&app{stdout: &out}).printDeadLetters(batch, redrive.RedriveOptions{}, time.Time{}); err != nil {
+	batch := &redrive.Batch{DeadLetters: deadLetters}
+	if err := (&app{stdout: &out}).printDeadLetters(batch, redrive.Options{}, time.Time{}); err != nil {
 		t.Fatal(err)
 	}
 	wantTerminalSafe(t, out.String())

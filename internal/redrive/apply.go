@@ -7,9 +7,9 @@ import (
 	"github.com/claimonce/claimonce/internal/detachedctx"
 )
 
-// A DeadLetterAction is a redrive or a discard. It is split into stages so that the slow ones can overlap even if the
+// An Action is a redrive or a discard. It is split into stages so that the slow ones can overlap even if the
 // dead letters have to be handled in order. A stage runs only if those before it have succeeded.
-type DeadLetterAction struct {
+type Action struct {
 	admit   func(DeadLetter) error                  // makes no request
 	prepare func(context.Context, DeadLetter) error // writes the audit entry and rereads the record
 	perform func(context.Context, DeadLetter) error // sends or removes the dead letter
@@ -30,8 +30,8 @@ type ReportFunc func(l DeadLetter, result error) error
 // After report has returned an error, or once ctx is done, no dead letter is started. Those in progress get 10 s to
 // finish, because a canceled call could send or delete a message without reporting it. Apply waits for them and returns
 // the first error.
-func (b *DeadLetterBatch) Apply(
-	ctx context.Context, action DeadLetterAction, deadLetters []DeadLetter, perSecond float64, report ReportFunc,
+func (b *Batch) Apply(
+	ctx context.Context, action Action, deadLetters []DeadLetter, perSecond float64, report ReportFunc,
 ) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -65,7 +65,7 @@ func (b *DeadLetterBatch) Apply(
 }
 
 // apply runs all stages for one dead letter.
-func (action DeadLetterAction) apply(ctx context.Context, l DeadLetter) error {
+func (action Action) apply(ctx context.Context, l DeadLetter) error {
 	if err := action.admit(l); err != nil {
 		return err
 	}

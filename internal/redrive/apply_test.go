@@ -21,7 +21,7 @@ func (b fixture) forEach(
 	batch := must(b.deadLetters().ReceiveDeadLetters(ctx, r, selectJobs()))
 	var mu sync.Mutex
 	prepare := func(ctx context.Context, l redrive.DeadLetter) error { return apply(ctx, l.Message.ID) }
-	action := redrive.NewDeadLetterAction(prepare, func(_ context.Context, l redrive.DeadLetter) error {
+	action := redrive.NewAction(prepare, func(_ context.Context, l redrive.DeadLetter) error {
 		mu.Lock()
 		defer mu.Unlock()
 		done = append(done, l.Message.ID)

@@ -34,8 +34,8 @@ type Redriver struct {
 // message for a time. Such a source holds its messages until it is closed.
 func (r *Redriver) commitsOffsets() bool { return r.HoldTime <= 0 }
 
-// A DeadLetterBatch holds the dead letters returned by one call to [Client.ReceiveDeadLetters]. It is not safe for
-// concurrent use, except through [DeadLetterBatch.Apply].
+// A Batch holds the dead letters returned by one call to [Client.ReceiveDeadLetters]. It is not safe for
+// concurrent use, except through [Batch.Apply].
 //
 // Invariants:
 //   - A redrive or a discard never changes a record.
@@ -44,7 +44,7 @@ func (r *Redriver) commitsOffsets() bool { return r.HoldTime <= 0 }
 //   - No dead letter is sent if its record now allows a second side effect that the preview did not show.
 //   - No dead letter overtakes an earlier one in the same group whose redrive failed.
 //   - Every received message is extended until it is settled, and Close releases those that remain.
-type DeadLetterBatch struct {
+type Batch struct {
 	DeadLetters []DeadLetter // oldest first; redrive them in this order, or with Apply
 	FilteredOut int          // how many dead letters were received but did not match the filter
 	// UnknownOperation counts the received dead letters whose record cannot be read because their operation is not
@@ -67,7 +67,7 @@ type DeadLetterBatch struct {
 
 	client   *Client
 	redriver *Redriver
-	filter   DeadLetterFilter
+	filter   Filter
 	received []*queue.Message // in order of arrival, including those that did not match
 	reader   triage.RecordReader[*queue.Message, DeadLetter]
 
@@ -87,11 +87,11 @@ const (
 // nacked, unless the source commits offsets. If ctx has a deadline, only half of the remaining time is spent
 // receiving, so that there is time left for the nacks even if the queue is long.
 func (c *Client) ReceiveDeadLetters(
-	ctx context.Context, redriver Redriver, filter DeadLetterFilter,
-) (*DeadLetterBatch, error) {
+	ctx context.Context, redriver Redriver, filter Filter,
+) (*Batch, error) {
 	filter.Limit = cmp.Or(max(filter.Limit, 0), defaultReceiveLimit)
 	filter.IdleTimeout = cmp.Or(max(filter.IdleTimeout, 0), defaultIdleTimeout)
-	b := &DeadLetterBatch{Destination: redriver.Name, FIFO: redriver.FIFO, client: c, redriver: &redriver}
+	b := &Batch{Destination: redriver.Name, FIFO: redriver.FIFO, client: c, redriver: &redriver}
 	b.filter = filter
 	b.settled = map[*queue.Message]bool{}
 	b.unsent = map[orderingKey]string{}
@@ -118,17 +118,17 @@ func (c *Client) ReceiveDeadLetters(
 }
 
 // Received returns the number of dead letters that the poll read, whether or not they match the filter.
-func (b *DeadLetterBatch) Received() int64 { return int64(len(b.DeadLetters) + b.FilteredOut) }
+func (b *Batch) Received() int64 { return int64(len(b.DeadLetters) + b.FilteredOut) }
 
 // Recount counts the queue's messages again and lowers Unread if the count has dropped. On error, Unread is unchanged.
 // Call it only before the first redrive.
-func (b *DeadLetterBatch) Recount(ctx context.Context) {
+func (b *Batch) Recount(ctx context.Context) {
 	if total, err := b.count(ctx); err == nil {
 		b.Unread = min(b.Unread, max(0, total-b.Received()))
 	}
 }
 
-func (b *DeadLetterBatch) count(ctx context.Context) (int64, error) {
+func (b *Batch) count(ctx context.Context) (int64, error) {
 	if b.redriver.Count == nil {
 		return 0, nil
 	}
@@ -146,7 +146,7 @@ const sortChunkSize = 10_000
 //
 // A FIFO queue's batch is already in order. Sorting could break that, because SQS resets the send time when it moves
 // a message to a FIFO dead-letter queue.
-func (b *DeadLetterBatch) restoreMessageGroupOrder() {
+func (b *Batch) restoreMessageGroupOrder() {
 	if b.FIFO || len(b.DeadLetters) == 0 {
 		return
 	}
@@ -161,7 +161,7 @@ func (b *DeadLetterBatch) restoreMessageGroupOrder() {
 
 // receive fills the batch and returns the messages that did not match. They are still held, because they would keep
 // arriving if they were released during the poll.
-func (b *DeadLetterBatch) receive(
+func (b *Batch) receive(
 	ctx context.Context, filter deadLetterMatcher, advance func(n int),
 ) (unmatched []*queue.Message, _ error) {
 	seen := map[string]bool{}
@@ -196,7 +196,7 @@ func (b *DeadLetterBatch) receive(
 }
 
 // receiveUnseen waits until idleAt for up to limit messages. It returns those whose ids are not in seen, and adds them.
-func (b *DeadLetterBatch) receiveUnseen(
+func (b *Batch) receiveUnseen(
 	ctx context.Context, idleAt time.Time, limit int, seen map[string]bool,
 ) (unseen []*queue.Message, _ error) {
 	receiveCtx, cancel := context.WithDeadline(ctx, idleAt)
@@ -219,7 +219,7 @@ func (b *DeadLetterBatch) receiveUnseen(
 }
 
 // addSelected previews the messages, adds those that match the filter to the batch in order, and returns the rest.
-func (b *DeadLetterBatch) addSelected(
+func (b *Batch) addSelected(
 	ctx context.Context, filter deadLetterMatcher, messages []*queue.Message,
 ) (unmatched []*queue.Message, _ error) {
 	previews, err := b.reader.ReadAll(ctx, messages,
@@ -252,16 +252,16 @@ func (b *DeadLetterBatch) addSelected(
 // match. If the message has no tenant, only its record can put it in scope.
 func (c *Client) previewCandidate(ctx context.Context, filter deadLetterMatcher, m *queue.Message) (DeadLetter, error) {
 	matches := func(key dedupe.Key) bool { return filter.matches(key, m) }
-	locator := newDeadLetterRecordLocator(filter.DeadLetterFilter, m)
+	locator := newRecordLocator(filter.Filter, m)
 	if !matches(locator.partialKey) && !slices.ContainsFunc(locator.candidateKeys, matches) {
 		return DeadLetter{Message: m, Record: store.Record{Key: locator.partialKey}}, nil
 	}
-	return c.PreviewRedrive(ctx, filter.DeadLetterFilter, m)
+	return c.PreviewRedrive(ctx, filter.Filter, m)
 }
 
 // assignDestination sets the dead letter's destination. If there is none, the redrive is blocked regardless of the
 // record's state.
-func (b *DeadLetterBatch) assignDestination(l DeadLetter) DeadLetter {
+func (b *Batch) assignDestination(l DeadLetter) DeadLetter {
 	dest, err := b.Destination, error(nil)
 	if b.redriver.DestinationOf != nil {
 		dest, err = b.redriver.DestinationOf(l.Message)
@@ -270,8 +270,8 @@ func (b *DeadLetterBatch) assignDestination(l DeadLetter) DeadLetter {
 	case err == nil:
 		l.Destination = dest
 		l.Precondition = triage.DescribeRedrivePrecondition(l.Record, dest, b.client.engine().Now())
-	case l.Outcome != RedriveBlocked: // An already blocked dead letter keeps its more specific explanation.
-		l.Outcome = RedriveBlocked
+	case l.Outcome != Blocked: // An already blocked dead letter keeps its more specific explanation.
+		l.Outcome = Blocked
 		l.Explanation = err.Error() + l.TrailingWarnings()
 	}
 	return l

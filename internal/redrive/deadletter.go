@@ -27,24 +27,34 @@ import (
 // nothing ran, because records expire after the deduplication window (29 days by default). The identity's RunDeadline
 // is the time after which the record may have expired.
 
-// A PredictedRedriveOutcome is what would happen to a dead letter if it were moved back to its queue.
-type PredictedRedriveOutcome uint8
+// An Outcome is what would happen to a dead letter if it were moved back to its queue.
+type Outcome uint8
 
 // The possible outcomes of a redrive.
 const (
-	RedriveBlocked   PredictedRedriveOutcome = iota // A redrive would not help; see Explanation for what to do first.
-	RedriveRuns                                     // The operation would run again.
-	RedriveDuplicate                                // The operation is already completed or in progress.
-	// RedriveInvalid means that the worker would reject the message again, which is harmless. An operator can redrive
+	Blocked   Outcome = iota // A redrive would not help; see Explanation for what to do first.
+	Runs                     // The operation would run again.
+	Duplicate                // The operation is already completed or in progress.
+	// Invalid means that the worker would reject the message again, which is harmless. An operator can redrive
 	// it with --invalid after fixing the worker, for example to read the key from a different attribute. Two other
 	// kinds of dead letter also require that flag: see [DeadLetter.StaysForLookup] and [DeadLetter.IsForeign].
-	RedriveInvalid
+	Invalid
+)
+
+// An invalidCause says why the outcome of a redrive is [Invalid].
+type invalidCause uint8
+
+const (
+	causeOther        invalidCause = iota // None of the causes below applies, as with a reused key.
+	causeAwaitsLookup                     // The record is waiting for a lookup by its reconcile group.
+	causeWorkerFault                      // The message can run once the worker has been fixed.
+	causeTooOld                           // The message is older than the window.
 )
 
 // A DeadLetter is a dead-lettered message together with a prediction of what redriving it would do.
 type DeadLetter struct {
 	Message     *queue.Message
-	Outcome     PredictedRedriveOutcome
+	Outcome     Outcome
 	Explanation string       // the reason for Outcome and what the operator should do
 	Record      store.Record // the current record; if none exists, only the known parts of its key are set
 
@@ -55,7 +65,7 @@ type DeadLetter struct {
 	// an operator confirms the redrive. It is set only by [Client.ReceiveDeadLetters].
 	Precondition string
 	// SharedBy lists the consumer groups of Destination if it may have several. The dead letter is then
-	// redriven only if they are all in [RedriveOptions].SafeGroups. It is set only by [Client.ReceiveDeadLetters].
+	// redriven only if they are all in [Options].SafeGroups. It is set only by [Client.ReceiveDeadLetters].
 	SharedBy []string
 
 	// NoEffect means that a worker dead-lettered the message before the handler ever ran. It suppresses the warning to
@@ -69,7 +79,7 @@ type DeadLetter struct {
 	// handler was rejected (see Record.SuccessRejected), or if the tenant was guessed.
 	CanPayAgain bool
 	// MustBeNamed means that the record was lost, or that the dead letter does not show which queue it came from. It is
-	// then redriven only with [RedriveOptions].Named.
+	// then redriven only with [Options].Named.
 	MustBeNamed bool
 	// RecordUnreadable means that the record is corrupt or uses a newer schema. The message is not redriven, and Record
 	// holds only the key.
@@ -84,35 +94,35 @@ type DeadLetter struct {
 	// AuditReason, if the caller sets it, replaces the actor's reason in the audit entries of this redrive.
 	AuditReason string
 
-	// These fields record why Outcome is RedriveInvalid.
-	awaitsLookup, awaitsWorkerFix, isTooOld bool
-
-	locator     deadLetterRecordLocator // how Record was found
-	previewedAt time.Time
-	isRecent    bool // The message was created within the tool's window, which may differ from the worker's.
+	invalidCause invalidCause  // meaningful only if Outcome is Invalid
+	locator      recordLocator // how Record was found
+	previewedAt  time.Time
+	isRecent     bool // The message was created within the tool's window, which may differ from the worker's.
 }
 
 // NeedsWarning reports whether the operator must be warned that a redrive could repeat a side effect.
 func (l DeadLetter) NeedsWarning() bool { return l.CanPayAgain && !l.NoEffect }
 
-// StaysForLookup reports whether Outcome is RedriveInvalid because the record is waiting for a lookup, rather than
+// StaysForLookup reports whether Outcome is Invalid because the record is waiting for a lookup, rather than
 // because the worker rejected the message. If so, [ConsequenceLookup] describes the effect of a redrive.
 func (l DeadLetter) StaysForLookup() bool {
-	return l.Outcome == RedriveInvalid && l.awaitsLookup
+	return l.Outcome == Invalid && l.invalidCause == causeAwaitsLookup
 }
 
-// StaysAsRejected reports whether Outcome is RedriveInvalid because an unchanged worker would reject the message again.
+// StaysAsRejected reports whether Outcome is Invalid because an unchanged worker would reject the message again.
 func (l DeadLetter) StaysAsRejected() bool {
-	return l.Outcome == RedriveInvalid && !l.StaysForLookup() && !l.IsForeign()
+	return l.Outcome == Invalid && !l.StaysForLookup() && !l.IsForeign()
 }
 
-// StaysAsTooOld reports whether Outcome is RedriveInvalid because the message is older than the window.
-func (l DeadLetter) StaysAsTooOld() bool { return l.Outcome == RedriveInvalid && l.isTooOld }
+// StaysAsTooOld reports whether Outcome is Invalid because the message is older than the window.
+func (l DeadLetter) StaysAsTooOld() bool {
+	return l.Outcome == Invalid && l.invalidCause == causeTooOld
+}
 
-// StaysForWorkerFix reports whether Outcome is RedriveInvalid because of a problem that can be fixed in the worker. If
+// StaysForWorkerFix reports whether Outcome is Invalid because of a problem that can be fixed in the worker. If
 // so, Explanation describes the fix or links to it.
 func (l DeadLetter) StaysForWorkerFix() bool {
-	return l.Outcome == RedriveInvalid && l.awaitsWorkerFix
+	return l.Outcome == Invalid && l.invalidCause == causeWorkerFault
 }
 
 // LacksOperationName reports whether the dead letter's operation name is unknown, in which case no record was loaded.
@@ -151,7 +161,7 @@ func (l DeadLetter) LastError() string {
 // if the dead letter is invalid, reuses a key or is older than the record. It is also the case if nothing shows that a
 // worker compared the two: SQS moved the message, or every run hit an outage and so did not count as an attempt.
 func (l DeadLetter) OwnLastError() string {
-	if l.Outcome == RedriveInvalid || !l.wasComparedWithRecord() || l.predatesRecord() {
+	if l.Outcome == Invalid || !l.wasComparedWithRecord() || l.predatesRecord() {
 		return ""
 	}
 	return l.LastError()
@@ -181,9 +191,9 @@ const MovedBySQSAdvice = "a worker may have died on its last delivery, so never 
 // ignores the body, which only the worker can decode and compare. It reads only records within filter.Scope, and uses
 // filter.Routing to determine the operation if the dead letter has no identity.
 func (c *Client) PreviewRedrive(
-	ctx context.Context, filter DeadLetterFilter, m *queue.Message,
+	ctx context.Context, filter Filter, m *queue.Message,
 ) (l DeadLetter, err error) {
-	locator, now := newDeadLetterRecordLocator(filter, m), c.engine().LaterNow()
+	locator, now := newRecordLocator(filter, m), c.engine().LaterNow()
 	l = DeadLetter{Message: m, locator: locator, previewedAt: now}
 	l.isRecent = now.Sub(locator.CreatedAt) < c.engine().Rules().MaxOperationAge()
 	l.Record, err = locator.load(ctx, c.Triage.Dedupe)
@@ -211,13 +221,13 @@ func (c *Client) PreviewRedrive(
 		// guess, but a user's own loop does not.
 		l.CanPayAgain = l.CanPayAgain || l.TenantGuessed
 	}
-	if l.IsForeign() && l.ShouldRedrive(RedriveOptions{}) {
-		l.Outcome = RedriveInvalid
+	if l.IsForeign() && l.ShouldRedrive(Options{}) {
+		l.Outcome = Invalid
 		l.Explanation = "another program wrote this dead letter, " +
 			"and every group of the topic would read it again: redrive it" +
 			c.withInvalidFlag() + " only if it is the original message, not an error report, and has not taken effect"
 	}
-	l.MustBeNamed = l.Outcome != RedriveBlocked && l.explainNeedForNaming() != ""
+	l.MustBeNamed = l.Outcome != Blocked && l.explainNeedForNaming() != ""
 	if l.Record.Partial() {
 		l.Explanation += "; it is partially completed, and its completed steps don't run again"
 	}
@@ -225,7 +235,7 @@ func (c *Client) PreviewRedrive(
 	return l, nil
 }
 
-// withInvalidFlag returns the words that follow "redrive" in the explanation of a [RedriveInvalid] outcome.
+// withInvalidFlag returns the words that follow "redrive" in the explanation of a [Invalid] outcome.
 func (c *Client) withInvalidFlag() string {
 	if c.OmitFlags {
 		return ""
@@ -265,10 +275,10 @@ func (l DeadLetter) TrailingWarnings() (text string) {
 
 // predictRedriveOutcome returns the expected outcome of a redrive and its explanation. It relies on the dead letter
 // only for the reason the worker rejected it. Everything else comes from the record, which may have changed since. It
-// also sets the fields that record why the outcome is RedriveInvalid.
+// also sets l.invalidCause.
 func (c *Client) predictRedriveOutcome(
-	l *DeadLetter, locator deadLetterRecordLocator, now time.Time,
-) (PredictedRedriveOutcome, string) {
+	l *DeadLetter, locator recordLocator, now time.Time,
+) (Outcome, string) {
 	// If SQS moved the message, its attributes may still carry the reason from an earlier trip to the dead-letter
 	// queue. Although stale, that reason can still block the redrive, because a replacement message may have been sent
 	// since.
@@ -277,75 +287,77 @@ func (c *Client) predictRedriveOutcome(
 	case rec.Role == store.RoleProduce && rec.State == store.StateCompleted && !l.CanPayAgain:
 		// A producer's transactional outbox (SendTx) wrote this record under the worker's operation name, so
 		// "completed" means only that the message was stored, not that it was processed.
-		return RedriveInvalid, "SendTx uses this worker's operation name; keep this message and follow " +
+		return Invalid, "SendTx uses this worker's operation name; keep this message and follow " +
 			dlqmeta.SharedNameDocLink
 	case rec.Role != store.RolePerform && rec.State == store.StateCompleted && !l.CanPayAgain:
 		// Workers write RolePerform, so this record came from an HTTP route that shares the worker's operation name. It
 		// will block the message again unless the worker's operation has been renamed.
-		return RedriveInvalid, dlqmeta.RedriveAdvice(deadletter.OperationNameShared)
+		return Invalid, dlqmeta.RedriveAdvice(deadletter.OperationNameShared)
 	case rec.Outbox.Count > 0 && meta.Reason == deadletter.OperationNameShared && !l.CanPayAgain:
 		// The record is that of the call to dedupe.Do that sent the message, so it does not show that the work is done.
-		return RedriveInvalid, "the operation under its key sent it; " +
+		return Invalid, "the operation under its key sent it; " +
 			dlqmeta.RedriveAdvice(deadletter.OperationNameShared)
 	case rec.Role != store.RolePerform, rec.Outbox.Count > 0 && meta.Reason == deadletter.OperationNameShared,
 		rec.State == store.StateAbsent && meta.Reason == deadletter.OperationNameShared:
 		// This is the same name collision, but without a completed record that is certain to block the message. After a
 		// collision with a route, operators are advised to resend the message with a new key. If someone did, a redrive
 		// could run the operation a second time once the record has expired.
-		return RedriveBlocked, dlqmeta.RedriveAdvice(deadletter.OperationNameShared)
+		return Blocked, dlqmeta.RedriveAdvice(deadletter.OperationNameShared)
 	case rec.State == store.StateAbsent && isTerminalReason(meta.Reason):
 		// An operation that ended must not restart just because its record expired.
-		return RedriveBlocked, "the operation already ended, and its record is gone or it was renamed; " +
+		return Blocked, "the operation already ended, and its record is gone or it was renamed; " +
 			"have the producer send it again only if it is still needed and no part of it took effect"
 	case rec.State == store.StateAbsent && reason == deadletter.OlderThanWindow,
 		rules.IsRequestTooOld(&rec, locator.RunDeadline, now):
 		// The message is so old that the record of an earlier run may have expired, so the worker refuses to run it.
-		l.isTooOld = true
-		return RedriveInvalid, "it is older than the window: " + dlqmeta.RedriveAdvice(deadletter.OlderThanWindow)
+		l.invalidCause = causeTooOld
+		return Invalid, "it is older than the window: " + dlqmeta.RedriveAdvice(deadletter.OlderThanWindow)
 	case reason == deadletter.OtherSubscriber, reason == deadletter.OtherQueue:
 		// The record under the dead letter's key, if any, says nothing about whether this message's work was done.
-		l.awaitsWorkerFix = true
-		return RedriveInvalid, dlqmeta.RedriveAdvice(reason)
+		l.invalidCause = causeWorkerFault
+		return Invalid, dlqmeta.RedriveAdvice(reason)
 	case l.IsForeignRetry(): // TrailingWarnings adds the advice.
-		return RedriveInvalid, "the worker refused to run it"
+		return Invalid, "the worker refused to run it"
 	case l.isKafkaTombstone() && (reason == deadletter.MissingKey || reason == deadletter.MalformedBody):
 		// The worker rejected the tombstone. Hint holds the Kafka source's advice on how to accept tombstones.
-		l.awaitsWorkerFix = true
-		return RedriveInvalid, l.Message.Hint + "; then redrive" + c.withInvalidFlag()
+		l.invalidCause = causeWorkerFault
+		return Invalid, l.Message.Hint + "; then redrive" + c.withInvalidFlag()
 	case isInvalidMessageReason(reason), reason == deadletter.KeyReuse:
 		// The worker would reject the message again, but a reused key only while a record holds the fingerprint of the
 		// original request. Without one, it could run a request that has since been sent under a new key.
-		l.awaitsWorkerFix = reason != deadletter.KeyReuse
-		return RedriveInvalid, dlqmeta.RedriveAdviceFor(reason, c.withInvalidFlag())
+		if reason != deadletter.KeyReuse {
+			l.invalidCause = causeWorkerFault
+		}
+		return Invalid, dlqmeta.RedriveAdviceFor(reason, c.withInvalidFlag())
 	case reason == deadletter.OutboxLost && rec.HasUnsentMessages():
 		// The operation is completed, but its unsent outbox messages are gone, so a redelivery cannot send them.
-		return RedriveBlocked, dlqmeta.RedriveAdvice(reason)
+		return Blocked, dlqmeta.RedriveAdvice(reason)
 	case triage.AwaitsGroupLookup(rec, now):
 		// The record is waiting for a lookup by the queue or service that claimed it (its ReconcileGroup), and no
 		// reconciler holds its lease. Any worker that receives the message may run that lookup. If the queue was
 		// renamed, that is the only way the lookup will run.
-		l.awaitsLookup = true
-		return RedriveInvalid, c.explainAwaitedLookup(rec)
+		l.invalidCause = causeAwaitsLookup
+		return Invalid, c.explainAwaitedLookup(rec)
 	case rules.WasJobHandlerRejected(&rec) || rules.WasPlainHandlerRejected(&rec):
 		// A deploy replaced the handler of a half-finished operation, and the new handler might not skip the steps that
 		// the old one already ran.
-		l.awaitsWorkerFix = true
-		return RedriveInvalid, "the worker's handler could repeat a step: check " + triage.RollbackDocLink + ", " +
+		l.invalidCause = causeWorkerFault
+		return Invalid, "the worker's handler could repeat a step: check " + triage.RollbackDocLink + ", " +
 			"redeploy the handler and recovery strategy that started the steps, then redrive" + c.withInvalidFlag()
 	case l.LacksOperationName():
-		return RedriveRuns, "no worker wrote this dead letter, and it may belong to any operation on the queue; " +
+		return Runs, "no worker wrote this dead letter, and it may belong to any operation on the queue; " +
 			"the worker will use the record if one exists, or else run the operation"
 	case rec.State == store.StateAbsent && (locator.keysGuessed || l.WasMovedBySQS()):
-		return RedriveRuns, "no worker wrote this dead letter, and its record was not found; " +
+		return Runs, "no worker wrote this dead letter, and its record was not found; " +
 			"the worker will use the record if one exists, or else run the operation"
 	case rec.State == store.StateAbsent && rec.Key.ID == "": // KeyFunc kept returning retryable errors.
-		return RedriveRuns, "the worker could not read its key; " +
+		return Runs, "the worker could not read its key; " +
 			"the worker will use the record if one exists, or else run the operation"
 	case l.ranOutOfDeliveriesUnclaimed(locator, now):
-		return RedriveRuns, "the operation will run: it has no record because " +
+		return Runs, "the operation will run: it has no record because " +
 			"its message ran out of deliveries before a worker could start it"
 	case l.wasProbablyNeverClaimed():
-		return RedriveRuns, "it runs: its worker saw no record and none was found, " +
+		return Runs, "it runs: its worker saw no record and none was found, " +
 			"but that worker accepts messages whose record has expired"
 	}
 	return redriveOutcomeOf(l.Message.DeadLetterReason, l.Record, l.CanPayAgain, now)
@@ -358,7 +370,7 @@ func (c *Client) explainAwaitedLookup(rec store.Record) string {
 		", but only to a worker whose lookup function queries the same provider"
 }
 
-func (l DeadLetter) hadNoEffect(locator deadLetterRecordLocator, now time.Time) bool {
+func (l DeadLetter) hadNoEffect(locator recordLocator, now time.Time) bool {
 	// Until the deduplication window has passed, a missing record proves that the operation never ran.
 	byWorker := !locator.keysGuessed || lacksRoute(l.Message)
 	rejected := l.Record.State == store.StateAbsent && isInvalidMessageReason(l.Message.DeadLetterReason) && byWorker &&
@@ -382,43 +394,43 @@ func isInvalidMessageReason(reason string) bool {
 
 // redriveOutcomeOf predicts the outcome of a redrive from the record's state. The record takes precedence over the
 // dead-letter reason because it may have been resolved after the message was dead-lettered.
-func redriveOutcomeOf(reason string, rec store.Record, risky bool, now time.Time) (PredictedRedriveOutcome, string) {
+func redriveOutcomeOf(reason string, rec store.Record, risky bool, now time.Time) (Outcome, string) {
 	switch {
 	case rec.State == store.StateUnknown:
-		return RedriveBlocked, "nobody knows whether " + triage.DescribeEffectInDoubt(rec) + " took effect: " +
+		return Blocked, "nobody knows whether " + triage.DescribeEffectInDoubt(rec) + " took effect: " +
 			dlqmeta.RedriveAdvice(deadletter.OutcomeUnknown)
 	case rec.State == store.StateTerminated: // Termination applies whether or not the operation took effect.
-		return RedriveBlocked, "it is terminated (" + dlqmeta.TerminationReason(&rec) + "): " +
+		return Blocked, "it is terminated (" + dlqmeta.TerminationReason(&rec) + "): " +
 			dlqmeta.RedriveAdvice(deadletter.Terminated)
 	case rules.IsGivenUp(&rec):
-		return RedriveBlocked, "the handler gave up: " + dlqmeta.RedriveAdvice(deadletter.GivenUp)
+		return Blocked, "the handler gave up: " + dlqmeta.RedriveAdvice(deadletter.GivenUp)
 	case rec.State == store.StateFailed:
-		return RedriveBlocked, "it failed permanently (" + rec.Reason + "): " + dlqmeta.RedriveAdvice(deadletter.Failed)
+		return Blocked, "it failed permanently (" + rec.Reason + "): " + dlqmeta.RedriveAdvice(deadletter.Failed)
 	case rec.State == store.StateCompleted && rec.HasUnsentMessages():
-		return RedriveDuplicate, "it is completed; its outbox messages will be sent"
+		return Duplicate, "it is completed; its outbox messages will be sent"
 	case rec.State == store.StateCompleted && risky:
-		return RedriveDuplicate, "it is completed, but its record expires soon and may not stop a second run"
+		return Duplicate, "it is completed, but its record expires soon and may not stop a second run"
 	case rec.State == store.StateCompleted:
-		return RedriveDuplicate, "it is completed, so the worker treats it as a duplicate"
+		return Duplicate, "it is completed, so the worker treats it as a duplicate"
 	case rec.State == store.StateInProgress:
-		return RedriveDuplicate, "its last run has no outcome yet, and may have taken effect"
+		return Duplicate, "its last run has no outcome yet, and may have taken effect"
 	case rec.State == store.StateAbsent && reasonImpliesRecord(reason):
-		return RedriveRuns, "it runs again with no duplicate check: its record is gone, or the operation was renamed"
+		return Runs, "it runs again with no duplicate check: its record is gone, or the operation was renamed"
 	case rec.State == store.StateAbsent:
-		return RedriveRuns, "it runs again: no record was found, which does not prove that it never ran; " +
+		return Runs, "it runs again: no record was found, which does not prove that it never ran; " +
 			"the record may have expired, or be stored under another key, operation or tenant"
 	case triage.IsTooLateToRepeat(rec, now):
-		return RedriveBlocked, "an earlier attempt may have taken effect, and the provider may have forgotten " +
+		return Blocked, "an earlier attempt may have taken effect, and the provider may have forgotten " +
 			"its downstream key: " + dlqmeta.RedriveAdvice(deadletter.OutcomeUnknown)
 	case risky:
-		return RedriveRuns, "it runs again, but an earlier attempt may have taken effect"
+		return Runs, "it runs again, but an earlier attempt may have taken effect"
 	case triage.HasStoredDecline(rec): // The redrive is allowed because the handler may still need to compensate.
-		return RedriveRuns, "the handler runs again, but a declined step is not retried, " +
+		return Runs, "the handler runs again, but a declined step is not retried, " +
 			"so first see what claimonce inspect suggests"
 	case rules.PreventsRepeat(&rec):
-		return RedriveRuns, "it runs again with the same downstream key, so the provider recognizes an earlier attempt"
+		return Runs, "it runs again with the same downstream key, so the provider recognizes an earlier attempt"
 	}
-	return RedriveRuns, "it runs again"
+	return Runs, "it runs again"
 }
 
 func isTerminalReason(reason string) bool {
@@ -434,8 +446,8 @@ func reasonImpliesRecord(reason string) bool {
 	return false
 }
 
-// A deadLetterRecordLocator holds the keys under which a dead letter's record may be stored.
-type deadLetterRecordLocator struct {
+// A recordLocator holds the keys under which a dead letter's record may be stored.
+type recordLocator struct {
 	dlqmeta.RecordIdentity
 
 	partialKey    dedupe.Key   // the parts of the key that the dead letter provides
@@ -444,11 +456,11 @@ type deadLetterRecordLocator struct {
 	assumedTenant string       // the scope's tenant, if the keys were guessed
 }
 
-// newDeadLetterRecordLocator derives the candidate keys from the message without performing I/O. A missing tenant may
+// newRecordLocator derives the candidate keys from the message without performing I/O. A missing tenant may
 // be taken from the scope, but a missing operation never is, because the queue may carry other operations too. If the
 // operation is unknown, there are no candidate keys.
-func newDeadLetterRecordLocator(filter DeadLetterFilter, m *queue.Message) deadLetterRecordLocator {
-	l := deadLetterRecordLocator{RecordIdentity: dlqmeta.ParseIdentity(m.Identity)}
+func newRecordLocator(filter Filter, m *queue.Message) recordLocator {
+	l := recordLocator{RecordIdentity: dlqmeta.ParseIdentity(m.Identity)}
 	l.partialKey = l.Key()
 	l.keysGuessed = l.Operation == ""
 	tenant, ids := l.Tenant, []string{l.ID}
@@ -495,13 +507,13 @@ func dropInvalidKeyParts(key dedupe.Key) dedupe.Key {
 	return key
 }
 
-func (l deadLetterRecordLocator) isPastRunDeadline(now time.Time) bool {
+func (l recordLocator) isPastRunDeadline(now time.Time) bool {
 	return !l.RunDeadline.IsZero() && now.After(l.RunDeadline)
 }
 
 // load returns the record for the first candidate key that has one. If none does, it returns an absent record with the
 // known parts of the key.
-func (l deadLetterRecordLocator) load(ctx context.Context, client *dedupe.Client) (store.Record, error) {
+func (l recordLocator) load(ctx context.Context, client *dedupe.Client) (store.Record, error) {
 	for _, key := range l.candidateKeys {
 		rec, err := engine.FromClient(client).Load(ctx, key)
 		if err == nil {

@@ -14,7 +14,7 @@ func TestRedriveAddsCurrentMessageIDToIdentity(t *testing.T) {
 	t.Parallel()
 	old := dlqmeta.RecordIdentity{Operation: "refund", ID: "first", MessageIDs: []string{"first"}}
 	m := &queue.Message{ID: "second", Identity: old.String()}
-	back := DeadLetter{Message: m, locator: newDeadLetterRecordLocator(DeadLetterFilter{}, m)}.copyForRedrive()
+	back := DeadLetter{Message: m, locator: newRecordLocator(Filter{}, m)}.copyForRedrive()
 	if got := dlqmeta.ParseIdentity(back.Identity).MessageIDs; !slices.Equal(got, []string{"first", "second"}) {
 		t.Errorf("got message IDs %v, want [first second]", got)
 	}

@@ -32,16 +32,16 @@ func TestRedriveWarnsOnlyWhenRerunCouldPayTwice(t *testing.T) {
 		recovery dedupe.Recovery
 		crashes  bool // if true, the worker crashes; if false, the step times out
 		age      time.Duration
-		want     redrive.PredictedRedriveOutcome
+		want     redrive.Outcome
 		warns    bool
 		says     string
 	}{
-		"timeout, AtLeastOnce": {dedupe.AtLeastOnce(), false, time.Hour, redrive.RedriveRuns, true, "may have taken"},
-		"timeout, SameKey":     {sameKey, false, time.Hour, redrive.RedriveRuns, false, "with the same downstream key"},
-		"timeout, key expired": {sameKey, false, 25 * time.Hour, redrive.RedriveBlocked, false, "ask the provider"},
-		"crash, AtLeastOnce":   {dedupe.AtLeastOnce(), true, time.Hour, redrive.RedriveDuplicate, true, "no outcome"},
-		"crash, SameKey":       {sameKey, true, time.Hour, redrive.RedriveDuplicate, false, "no outcome"},
-		"crash, AtMostOnce":    {dedupe.AtMostOnce(), true, time.Hour, redrive.RedriveDuplicate, false, "no outcome"},
+		"timeout, AtLeastOnce": {dedupe.AtLeastOnce(), false, time.Hour, redrive.Runs, true, "may have taken"},
+		"timeout, SameKey":     {sameKey, false, time.Hour, redrive.Runs, false, "with the same downstream key"},
+		"timeout, key expired": {sameKey, false, 25 * time.Hour, redrive.Blocked, false, "ask the provider"},
+		"crash, AtLeastOnce":   {dedupe.AtLeastOnce(), true, time.Hour, redrive.Duplicate, true, "no outcome"},
+		"crash, SameKey":       {sameKey, true, time.Hour, redrive.Duplicate, false, "no outcome"},
+		"crash, AtMostOnce":    {dedupe.AtMostOnce(), true, time.Hour, redrive.Duplicate, false, "no outcome"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -62,7 +62,7 @@ func TestRedriveWarnsOnlyWhenRerunCouldPayTwice(t *testing.T) {
 				time.Sleep(c.age)
 				identity := dlqmeta.IdentityOf(key, "").String()
 				m := &queue.Message{DeadLetterReason: deadletter.Exhausted, Identity: identity}
-				got := must(client.PreviewRedrive(t.Context(), redrive.DeadLetterFilter{}, m))
+				got := must(client.PreviewRedrive(t.Context(), redrive.Filter{}, m))
 				explains := strings.Contains(got.Explanation, c.says)
 				if got.Outcome != c.want || got.NeedsWarning() != c.warns || !explains {
 					t.Errorf("got outcome %d, warning %t, explanation %q; want %d, %t, %q",
@@ -78,9 +78,9 @@ func TestRedrivePreviewReportsThatMessageKeyWasNotRead(t *testing.T) {
 	client, key := newPayout()
 	identity := dlqmeta.IdentityOf(dedupe.Key{Operation: key.Operation}, "").String()
 	m := &queue.Message{DeadLetterReason: deadletter.Exhausted, Identity: identity}
-	got := must(client.PreviewRedrive(t.Context(), redrive.DeadLetterFilter{}, m))
-	if got.Outcome != redrive.RedriveRuns || got.NoEffect || !strings.Contains(got.Explanation, "not read its key") {
-		t.Errorf("got outcome %d, NoEffect %t, explanation %q; want RedriveRuns, false, and a note on the unread key",
+	got := must(client.PreviewRedrive(t.Context(), redrive.Filter{}, m))
+	if got.Outcome != redrive.Runs || got.NoEffect || !strings.Contains(got.Explanation, "not read its key") {
+		t.Errorf("got outcome %d, NoEffect %t, explanation %q; want Runs, false, and a note on the unread key",
 			got.Outcome, got.NoEffect, got.Explanation)
 	}
 }
@@ -89,7 +89,7 @@ func TestRedrivePreviewDoesNotTakeAMissingRecordAsProofThatNothingRan(t *testing
 	t.Parallel()
 	client, key := newPayout()
 	m := &queue.Message{Identity: dlqmeta.IdentityOf(key, "").String()}
-	got := must(client.PreviewRedrive(t.Context(), redrive.DeadLetterFilter{}, m))
+	got := must(client.PreviewRedrive(t.Context(), redrive.Filter{}, m))
 	for _, want := range []string{"does not prove that it never ran", "key, operation or tenant"} {
 		if !strings.Contains(got.Explanation, want) {
 			t.Errorf("got explanation %q, want it to contain %q", got.Explanation, want)

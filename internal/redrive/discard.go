@@ -102,7 +102,7 @@ const kafkaForgetsDiscards = "Kafka forgets a discard after an idle week, and a 
 // records a discard only in the redrive group's offsets, which it deletes after offsets.retention.minutes.
 // https://kafka.apache.org/documentation/#brokerconfigs_offsets.retention.minutes
 func (l DeadLetter) couldRunAfterDiscard() bool {
-	return l.Message.Topic != "" && l.Outcome == RedriveRuns && !l.MustBeNamed
+	return l.Message.Topic != "" && l.Outcome == Runs && !l.MustBeNamed
 }
 
 // isAbandonableJob reports whether rec is a failed job that leaves nothing in doubt. Nobody waits for such a record,
@@ -186,8 +186,8 @@ func (l DeadLetter) SavedCopy() ([]byte, error) {
 // DiscardAction returns the action that calls save, stores an audit entry, rereads the record, and removes the dead
 // letter. Its error wraps [dedupe.ErrNotAllowed] if the dead letter must not be discarded, [queue.ErrNotHeld] if the
 // batch no longer holds it, or [store.ErrConflict] if the record has changed in any way since the poll.
-func (b *DeadLetterBatch) DiscardAction(by triage.Actor, force bool, save func(DeadLetter) error) DeadLetterAction {
-	return DeadLetterAction{
+func (b *Batch) DiscardAction(by triage.Actor, force bool, save func(DeadLetter) error) Action {
+	return Action{
 		admit: func(l DeadLetter) error {
 			if plan := l.PlanDiscard(); !plan.Allows(force) {
 				return fmt.Errorf("%w: %s", dedupe.ErrNotAllowed, plan.Explanation)
@@ -206,7 +206,7 @@ func (b *DeadLetterBatch) DiscardAction(by triage.Actor, force bool, save func(D
 	}
 }
 
-func (b *DeadLetterBatch) prepareDiscard(ctx context.Context, l DeadLetter, by triage.Actor) error {
+func (b *Batch) prepareDiscard(ctx context.Context, l DeadLetter, by triage.Actor) error {
 	b.extendVisibilityIfDue(ctx)
 	if b.hasHoldExpired() { // SQS can accept a stale receipt and delete nothing.
 		return queue.ErrNotHeld

@@ -2,8 +2,8 @@
 // built on its [Client], so they behave consistently.
 //
 // [Client.ReceiveDeadLetters] receives the dead letters that an operator has selected, and keeps them hidden from other
-// readers until the [DeadLetterBatch] is closed. For each one, [Client.PreviewRedrive] predicts from the operation's
-// record what a worker would do, and whether that could pay twice. [DeadLetterBatch.Apply] then redrives or discards
+// readers until the [Batch] is closed. For each one, [Client.PreviewRedrive] predicts from the operation's
+// record what a worker would do, and whether that could pay twice. [Batch.Apply] then redrives or discards
 // those that the operator has confirmed.
 //
 // Decisions about records belong to package triage.

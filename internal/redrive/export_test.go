@@ -6,13 +6,13 @@ import (
 	"github.com/claimonce/claimonce/internal/triage"
 )
 
-// NewDeadLetterAction returns an action that consists of the two given stages.
-func NewDeadLetterAction(prepare, perform func(context.Context, DeadLetter) error) DeadLetterAction {
-	action := new(DeadLetterBatch).DiscardAction(triage.Actor{}, false, nil)
+// NewAction returns an action that consists of the two given stages.
+func NewAction(prepare, perform func(context.Context, DeadLetter) error) Action {
+	action := new(Batch).DiscardAction(triage.Actor{}, false, nil)
 	action.admit = func(DeadLetter) error { return nil }
 	action.prepare, action.perform = prepare, perform
 	return action
 }
 
 // NewEmptyBatch returns a batch that has no destination to send to.
-func NewEmptyBatch() *DeadLetterBatch { return &DeadLetterBatch{redriver: new(Redriver)} }
+func NewEmptyBatch() *Batch { return &Batch{redriver: new(Redriver)} }

@@ -11,8 +11,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A DeadLetterFilter selects which dead letters [Client.ReceiveDeadLetters] returns.
-type DeadLetterFilter struct {
+// A Filter selects which dead letters [Client.ReceiveDeadLetters] returns.
+type Filter struct {
 	Routing     OperationRouting // only dead letters for these operations; required unless AnyOperation is set
 	Scope       triage.Scope     // only dead letters in this scope
 	Limit       int              // the maximum number of dead letters to return; default 50
@@ -40,7 +40,7 @@ type DeadLetterFilter struct {
 	OnlyKnownTenants bool
 }
 
-// StoredNames converts the keys and store ids that an operator typed to [DeadLetterFilter].Keys. See [StoredID].
+// StoredNames converts the keys and store ids that an operator typed to [Filter].Keys. See [StoredID].
 func StoredNames(typed []string) []string {
 	names := slices.Clone(typed)
 	for i, name := range names {
@@ -52,7 +52,7 @@ func StoredNames(typed []string) []string {
 }
 
 // operationOf returns the operation that m's attributes name, or "" if they name none.
-func (f DeadLetterFilter) operationOf(m *queue.Message) string {
+func (f Filter) operationOf(m *queue.Message) string {
 	routing := f.Routing
 	name, _, _ := m.Attribute(queue.DefaultOperationAttribute)
 	if f.AnyOperation && (dedupe.Key{Operation: name, ID: "-"}).Validate() == nil { // A producer can send any bytes.
@@ -62,18 +62,18 @@ func (f DeadLetterFilter) operationOf(m *queue.Message) string {
 }
 
 // IsLimitReached reports whether the poll stopped at f.Limit, so that more dead letters may match.
-func (f DeadLetterFilter) IsLimitReached(b *DeadLetterBatch) bool {
+func (f Filter) IsLimitReached(b *Batch) bool {
 	return len(b.DeadLetters) >= f.Limit
 }
 
 // IsNarrowed reports whether f selects dead letters by more than their operation and tenant.
-func (f DeadLetterFilter) IsNarrowed() bool {
+func (f Filter) IsNarrowed() bool {
 	return len(f.Keys)+len(f.Reasons)+len(f.MessageIDs) > 0 || f.MatchLastError != nil
 }
 
 // expectedReads estimates how many of a queue's dead letters a poll will read. f.Limit counts only those that match, so
 // a poll that selects some of them may have to read them all.
-func (f DeadLetterFilter) expectedReads(queued int64) int64 {
+func (f Filter) expectedReads(queued int64) int64 {
 	if f.IsNarrowed() {
 		return queued
 	}
@@ -81,20 +81,20 @@ func (f DeadLetterFilter) expectedReads(queued int64) int64 {
 }
 
 // IsKeyMissing reports whether one of f.Keys selects none of the batch's dead letters.
-func (f DeadLetterFilter) IsKeyMissing(b *DeadLetterBatch) bool { return len(f.missingKeys(b)) > 0 }
+func (f Filter) IsKeyMissing(b *Batch) bool { return len(f.missingKeys(b)) > 0 }
 
 // MissingKeysAndIDs returns those of f.Keys and f.MessageIDs that select none of the batch's dead letters.
-func (f DeadLetterFilter) MissingKeysAndIDs(b *DeadLetterBatch) []string {
+func (f Filter) MissingKeysAndIDs(b *Batch) []string {
 	idOf := func(l DeadLetter) []string { return []string{l.Message.ID} }
 	return append(f.missingKeys(b), missingNames(b, f.MessageIDs, idOf)...)
 }
 
-func (f DeadLetterFilter) missingKeys(b *DeadLetterBatch) []string {
+func (f Filter) missingKeys(b *Batch) []string {
 	return missingNames(b, f.Keys, func(l DeadLetter) []string { return f.namesOf(l.Record.Key) })
 }
 
 // missingNames returns those of names that namesOf returns for none of the batch's dead letters.
-func missingNames(b *DeadLetterBatch, names []string, namesOf func(DeadLetter) []string) []string {
+func missingNames(b *Batch, names []string, namesOf func(DeadLetter) []string) []string {
 	missing := newStringSet(names)
 	for _, l := range b.DeadLetters {
 		for _, name := range namesOf(l) {
@@ -106,7 +106,7 @@ func missingNames(b *DeadLetterBatch, names []string, namesOf func(DeadLetter) [
 
 // namesOf returns the entries of f.Keys that would select key. If its operation is not known, the store id under any of
 // the filter's operations does.
-func (f DeadLetterFilter) namesOf(key dedupe.Key) (names []string) {
+func (f Filter) namesOf(key dedupe.Key) (names []string) {
 	if _, err := store.ParseStoreID(key.ID); err != nil {
 		names = append(names, key.ID)
 	}
@@ -136,12 +136,12 @@ func (s stringSet) contains(item string) bool { return s[item] }
 
 // A deadLetterMatcher applies a filter. It keeps the keys and ids in sets, because an operator can name thousands.
 type deadLetterMatcher struct {
-	DeadLetterFilter
+	Filter
 
 	keySet, idSet stringSet
 }
 
-func newDeadLetterMatcher(f DeadLetterFilter) deadLetterMatcher {
+func newDeadLetterMatcher(f Filter) deadLetterMatcher {
 	return deadLetterMatcher{f, newStringSet(f.Keys), newStringSet(f.MessageIDs)}
 }
 
@@ -190,7 +190,7 @@ func (f deadLetterMatcher) mayHaveKey(m *queue.Message) bool {
 	if len(f.Keys) == 0 || f.MatchLastError != nil || !(DeadLetter{Message: m}).WasMovedBySQS() {
 		return false
 	}
-	key := newDeadLetterRecordLocator(f.DeadLetterFilter, m).partialKey
+	key := newRecordLocator(f.Filter, m).partialKey
 	key.Tenant = cmp.Or(key.Tenant, f.Scope.Tenant)
 	if key.ID == "" {
 		f.keySet = nil

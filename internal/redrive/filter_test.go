@@ -10,7 +10,7 @@ import (
 )
 
 func TestLimitCapsTheProgressTotalOnlyIfNothingIsFilteredOut(t *testing.T) {
-	for want, filter := range map[int64]redrive.DeadLetterFilter{10: selectJobs(), 30: selectJobs("7")} {
+	for want, filter := range map[int64]redrive.Filter{10: selectJobs(), 30: selectJobs("7")} {
 		withFixture(t, func(t *testing.T, b fixture) {
 			q := newDistantDLQ(30)
 			q.receiveTime = time.Second

@@ -28,11 +28,11 @@ const PrivateTopicDocLink = "docs/dead-letters.md#redrive-to-a-private-topic"
 
 // findSharedTopics sets SharedBy on the dead letters whose destination may have several consumer groups. It blocks
 // those that are redirected to a topic without any, because nothing else shows that the worker reads that topic.
-func (b *DeadLetterBatch) findSharedTopics(ctx context.Context, deadLetters []DeadLetter) {
+func (b *Batch) findSharedTopics(ctx context.Context, deadLetters []DeadLetter) {
 	lister, ok := b.redriver.DeadLetters.(groupLister)
 	var topics []string
 	for _, l := range deadLetters {
-		if l.Outcome != RedriveBlocked && !slices.Contains(topics, l.Destination) {
+		if l.Outcome != Blocked && !slices.Contains(topics, l.Destination) {
 			topics = append(topics, l.Destination)
 		}
 	}
@@ -45,13 +45,13 @@ func (b *DeadLetterBatch) findSharedTopics(ctx context.Context, deadLetters []De
 	for i := range deadLetters {
 		l := &deadLetters[i]
 		switch readers := groups[l.Destination]; {
-		case l.Outcome == RedriveBlocked:
+		case l.Outcome == Blocked:
 		case err != nil:
 			l.SharedBy = append(slices.Clip(readers), unlistedGroups)
 		case len(readers) > 1:
 			l.SharedBy = readers
 		case len(readers) == 0 && lister.IsRedirected(l.Message):
-			l.Outcome = RedriveBlocked
+			l.Outcome = Blocked
 			l.Explanation = "no consumer group is known to read the topic " + l.Destination + "; deploy the worker " +
 				"with that topic, and check that this Kafka user may describe its group" + l.TrailingWarnings()
 		}
@@ -59,7 +59,7 @@ func (b *DeadLetterBatch) findSharedTopics(ctx context.Context, deadLetters []De
 }
 
 // UnconfirmedGroups returns the groups in l.SharedBy for which the operator has not vouched.
-func (l DeadLetter) UnconfirmedGroups(opts RedriveOptions) []string {
+func (l DeadLetter) UnconfirmedGroups(opts Options) []string {
 	return slices.DeleteFunc(slices.Clone(l.SharedBy), func(group string) bool {
 		return slices.Contains(opts.SafeGroups, group)
 	})

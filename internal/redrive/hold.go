@@ -19,28 +19,28 @@ import (
 const maxConcurrentVisibilityChanges = 100
 
 // markSettled records that m was acked or nacked, so that the batch no longer extends or releases it.
-func (b *DeadLetterBatch) markSettled(m *queue.Message) {
+func (b *Batch) markSettled(m *queue.Message) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.settled[m] = true
 }
 
 // heldMessages returns the messages that have not been settled, in order of arrival.
-func (b *DeadLetterBatch) heldMessages() []*queue.Message {
+func (b *Batch) heldMessages() []*queue.Message {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(b.received), func(m *queue.Message) bool { return b.settled[m] })
 }
 
 // hasHoldExpired reports whether the visibility timeout has expired, so that another consumer may have the messages.
-func (b *DeadLetterBatch) hasHoldExpired() bool {
+func (b *Batch) hasHoldExpired() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return !b.HeldUntil.IsZero() && time.Now().After(b.HeldUntil)
 }
 
 // extendVisibilityIfDue keeps the dead letters hidden during a long poll, redrive or discard.
-func (b *DeadLetterBatch) extendVisibilityIfDue(ctx context.Context) {
+func (b *Batch) extendVisibilityIfDue(ctx context.Context) {
 	if !b.startExtension() {
 		return
 	}
@@ -49,7 +49,7 @@ func (b *DeadLetterBatch) extendVisibilityIfDue(ctx context.Context) {
 }
 
 // startExtension reports whether an extension is due. If so, it advances HeldUntil, so that only one caller extends.
-func (b *DeadLetterBatch) startExtension() bool {
+func (b *Batch) startExtension() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	r, remaining := b.redriver, time.Until(b.HeldUntil)
@@ -62,7 +62,7 @@ func (b *DeadLetterBatch) startExtension() bool {
 
 // release nacks the messages, in order within each FIFO group, and calls afterNack for each that it has released. The
 // others stay held, so Close tries them again.
-func (b *DeadLetterBatch) release(ctx context.Context, messages []*queue.Message, afterNack func()) {
+func (b *Batch) release(ctx context.Context, messages []*queue.Message, afterNack func()) {
 	if b.redriver.commitsOffsets() || ctx.Err() != nil {
 		return
 	}
@@ -83,7 +83,7 @@ func (b *DeadLetterBatch) release(ctx context.Context, messages []*queue.Message
 
 // Close releases the remaining dead letters, however many there are, even if ctx is already done. It gives up after at
 // most 20 s without progress. It is safe to call more than once.
-func (b *DeadLetterBatch) Close(ctx context.Context) error {
+func (b *Batch) Close(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx)
 	// Closing the source releases its messages too, but one request at a time, which is too slow for thousands.
 	if held := b.heldMessages(); len(held) > maxConcurrentVisibilityChanges {
@@ -101,7 +101,7 @@ func (b *DeadLetterBatch) Close(ctx context.Context) error {
 
 // releaseUntilStalled is like release, but gives up if no nack succeeds for callTimeout. Only Close may give up,
 // because it cannot be canceled. During a poll, a brief stall would leave thousands of messages hidden.
-func (b *DeadLetterBatch) releaseUntilStalled(ctx context.Context, messages []*queue.Message) {
+func (b *Batch) releaseUntilStalled(ctx context.Context, messages []*queue.Message) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stalled := time.AfterFunc(callTimeout, cancel)

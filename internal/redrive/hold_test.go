@@ -84,15 +84,15 @@ func (q *distantDLQ) redriver() redrive.Redriver {
 }
 
 // selectJobs returns a filter for the jobs with these keys, or for all jobs.
-func selectJobs(keys ...string) redrive.DeadLetterFilter {
+func selectJobs(keys ...string) redrive.Filter {
 	routing := redrive.OperationRouting{Operations: []string{"job"}}
-	return redrive.DeadLetterFilter{Routing: routing, Keys: keys, Limit: 1000}
+	return redrive.Filter{Routing: routing, Keys: keys, Limit: 1000}
 }
 
 func TestEveryDeadLetterIsReleasedWheneverThePollIsCanceled(t *testing.T) {
 	// The poll receives for 40 s, idles for 5 s, and then releases the unmatched messages for 24 s.
 	for _, cancelAfter := range []time.Duration{42 * time.Second, 53 * time.Second, time.Hour} {
-		for _, filter := range []redrive.DeadLetterFilter{selectJobs(), selectJobs("other")} {
+		for _, filter := range []redrive.Filter{selectJobs(), selectJobs("other")} {
 			withFixture(t, func(t *testing.T, b fixture) {
 				q := newDistantDLQ(400)
 				q.receiveTime = time.Second

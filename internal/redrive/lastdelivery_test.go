@@ -21,7 +21,7 @@ func unreadIdentity(id string) dlqmeta.RecordIdentity {
 
 func (b fixture) previewExhausted(identity dlqmeta.RecordIdentity) redrive.DeadLetter {
 	m := &queue.Message{ID: "m", DeadLetterReason: deadletter.Exhausted, Identity: identity.String()}
-	return must(b.deadLetters().PreviewRedrive(b.t.Context(), redrive.DeadLetterFilter{}, m))
+	return must(b.deadLetters().PreviewRedrive(b.t.Context(), redrive.Filter{}, m))
 }
 
 func TestRedrivePreviewUsesRecordWhenDeadLetterHasNoHistory(t *testing.T) {
@@ -31,16 +31,16 @@ func TestRedrivePreviewUsesRecordWhenDeadLetterHasNoHistory(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		arrange func(fixture, string)
-		outcome redrive.PredictedRedriveOutcome
+		outcome redrive.Outcome
 		warns   bool
 		says    string
 	}{
-		"absent":      {stayQueued, redrive.RedriveRuns, false, "no record"},
-		"retryable":   {timeOutUnder(dedupe.AtLeastOnce()), redrive.RedriveRuns, true, "may have taken effect"},
-		"same key":    {timeOutUnder(dedupe.SameKey(time.Hour)), redrive.RedriveRuns, false, "same downstream key"},
-		"in progress": {fixture.crash, redrive.RedriveDuplicate, false, "may have taken effect"}, // A lookup follows.
-		"unknown":     {fixture.timeOut, redrive.RedriveBlocked, true, "ask the provider"},
-		"completed":   {fixture.pay, redrive.RedriveDuplicate, false, "it is completed"},
+		"absent":      {stayQueued, redrive.Runs, false, "no record"},
+		"retryable":   {timeOutUnder(dedupe.AtLeastOnce()), redrive.Runs, true, "may have taken effect"},
+		"same key":    {timeOutUnder(dedupe.SameKey(time.Hour)), redrive.Runs, false, "same downstream key"},
+		"in progress": {fixture.crash, redrive.Duplicate, false, "may have taken effect"}, // A lookup follows.
+		"unknown":     {fixture.timeOut, redrive.Blocked, true, "ask the provider"},
+		"completed":   {fixture.pay, redrive.Duplicate, false, "it is completed"},
 	} {
 		withFixture(t, func(t *testing.T, b fixture) {
 			c.arrange(b, "x")
@@ -79,7 +79,7 @@ func TestRedrivePreviewFindsRecordUnderEarlierMessageID(t *testing.T) {
 		b.timeOut("first")
 		identity := unreadIdentity("second")
 		identity.MessageIDs = []string{"first", "second"}
-		if got := b.previewExhausted(identity); got.Record.Key != job("first") || got.Outcome != redrive.RedriveBlocked {
+		if got := b.previewExhausted(identity); got.Record.Key != job("first") || got.Outcome != redrive.Blocked {
 			t.Errorf("got key %v and %q, want the first ID and a blocked redrive", got.Record.Key, got.Explanation)
 		}
 	})

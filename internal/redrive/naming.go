@@ -47,7 +47,7 @@ func (l DeadLetter) workerSawRecord() bool {
 // ranOutOfDeliveriesUnclaimed reports whether the message reached its queue's maxReceiveCount or retention limit
 // without ever being claimed, for example because of a shutdown or a blocked FIFO group. This is known when the worker
 // saw no record and it is too early for one to have expired.
-func (l DeadLetter) ranOutOfDeliveriesUnclaimed(locator deadLetterRecordLocator, now time.Time) bool {
+func (l DeadLetter) ranOutOfDeliveriesUnclaimed(locator recordLocator, now time.Time) bool {
 	return l.ranOutWithoutRecord() && now.Before(locator.RunDeadline)
 }
 

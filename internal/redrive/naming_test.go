@@ -51,8 +51,8 @@ func TestOnlyLostRecordsAndUnknownOriginsNeedANamedRedrive(t *testing.T) {
 			m := deadLetterOfX(c.reason, c.owner)
 			m.Receipt = c.receipt
 			m.Attributes = []queue.Attribute{{Name: deadletter.AttributeHistory, Value: []byte(c.history)}}
-			l := must(b.deadLetters().PreviewRedrive(t.Context(), redrive.DeadLetterFilter{}, m))
-			opts := redrive.RedriveOptions{IncludeInvalid: true}
+			l := must(b.deadLetters().PreviewRedrive(t.Context(), redrive.Filter{}, m))
+			opts := redrive.Options{IncludeInvalid: true}
 			basetest.WantEqual(t, name+": redriven in bulk", l.ShouldRedrive(opts), !c.wantNaming)
 			opts.Named = true
 			basetest.WantEqual(t, name+": redriven by name", l.ShouldRedrive(opts), true)
@@ -63,8 +63,9 @@ func TestOnlyLostRecordsAndUnknownOriginsNeedANamedRedrive(t *testing.T) {
 // The request may have been sent again under a new key, and its dead letter discarded.
 func TestReusedKeyNeedsInvalidEvenAfterItsRecordHasExpired(t *testing.T) {
 	withFixture(t, func(t *testing.T, b fixture) {
-		l := must(b.deadLetters().PreviewRedrive(t.Context(), redrive.DeadLetterFilter{}, deadLetterOfX(deadletter.KeyReuse, "w")))
-		basetest.WantEqual(t, "redriven", l.ShouldRedrive(redrive.RedriveOptions{Named: true}), false)
+		l := must(b.deadLetters().PreviewRedrive(t.Context(), redrive.Filter{},
+			deadLetterOfX(deadletter.KeyReuse, "w")))
+		basetest.WantEqual(t, "redriven", l.ShouldRedrive(redrive.Options{Named: true}), false)
 	})
 }
 
@@ -83,7 +84,7 @@ func TestUnclaimedDeadLetterWithoutADeadlineIsRedrivenWhileItIsRecent(t *testing
 			identity := dlqmeta.IdentityOf(job("x"), c.owner)
 			identity.CreatedAt = time.Now().Add(-c.age)
 			l := b.previewExhausted(identity)
-			redriven := l.ShouldRedrive(redrive.RedriveOptions{})
+			redriven := l.ShouldRedrive(redrive.Options{})
 			if redriven != (c.doubt == "") || !strings.Contains(l.Explanation, c.doubt) {
 				t.Errorf("%+v: got %q, and MustBeNamed is %t", c, l.Explanation, l.MustBeNamed)
 			}

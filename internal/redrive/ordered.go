@@ -41,7 +41,7 @@ func nextWindow(deadLetters []DeadLetter, perSecond float64) []DeadLetter {
 }
 
 // performWindow performs the action on the dead letters whose preparation succeeded, and reports every result in order.
-func (action DeadLetterAction) performWindow(
+func (action Action) performWindow(
 	ctx context.Context, window []DeadLetter, prepared []error, report ReportFunc,
 ) {
 	ready := window

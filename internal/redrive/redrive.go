@@ -18,15 +18,15 @@ type orderingKey struct{ destination, group string }
 // errEarlierUnsent is returned for a dead letter that is held back to preserve the order of its group.
 var errEarlierUnsent = errors.New("the message would overtake an earlier one in its group that was not sent")
 
-// IsPerMessageError reports whether an error from [DeadLetterBatch.RedriveAction] is specific to that dead letter, so
+// IsPerMessageError reports whether an error from [Batch.RedriveAction] is specific to that dead letter, so
 // that the redrive can continue. Other errors, such as an outage or a missing permission, would affect the rest too.
 func IsPerMessageError(err error) bool {
 	return errors.Is(err, dlqmeta.ErrRedriveRejected) || errors.Is(err, errEarlierUnsent)
 }
 
-// RedriveOptions adjusts a redrive, mainly to include dead letters that would otherwise stay where they are.
-type RedriveOptions struct {
-	IncludeInvalid bool // also redrive [RedriveInvalid] dead letters, once the worker has been fixed
+// Options adjusts a redrive, mainly to include dead letters that would otherwise stay where they are.
+type Options struct {
+	IncludeInvalid bool // also redrive [Invalid] dead letters, once the worker has been fixed
 	Named          bool // the operator chose each dead letter individually; see [DeadLetter].MustBeNamed
 
 	SafeGroups []string // consumer groups that the operator says skip duplicates; see [DeadLetter].SharedBy
@@ -37,14 +37,14 @@ type RedriveOptions struct {
 }
 
 // ShouldRedrive reports whether the dead letter should be sent back, which is the case if the worker is expected to run
-// it or skip it as a duplicate. A RedriveInvalid dead letter is sent only on request, because the worker may reject it
+// it or skip it as a duplicate. A Invalid dead letter is sent only on request, because the worker may reject it
 // again or may run a lookup, which is safe only against the same provider.
-func (l DeadLetter) ShouldRedrive(opts RedriveOptions) bool {
+func (l DeadLetter) ShouldRedrive(opts Options) bool {
 	if l.MustBeNamed && !opts.Named || len(l.UnconfirmedGroups(opts)) > 0 {
 		return false
 	}
-	return l.Outcome == RedriveRuns || l.Outcome == RedriveDuplicate ||
-		l.Outcome == RedriveInvalid && opts.IncludeInvalid
+	return l.Outcome == Runs || l.Outcome == Duplicate ||
+		l.Outcome == Invalid && opts.IncludeInvalid
 }
 
 // RedriveAction returns the action that stores an audit entry, rereads the record, and sends a dead letter back to its
@@ -55,11 +55,11 @@ func (l DeadLetter) ShouldRedrive(opts RedriveOptions) bool {
 // longer holds it, or [store.ErrConflict] if the record has changed since the poll and now allows a second side effect.
 // After any error, later dead letters with the same FIFO group or Kafka key are held back too. See
 // [IsPerMessageError].
-func (b *DeadLetterBatch) RedriveAction(by triage.Actor, opts RedriveOptions) DeadLetterAction {
+func (b *Batch) RedriveAction(by triage.Actor, opts Options) Action {
 	actorFor := func(l DeadLetter) triage.Actor {
 		return triage.Actor{Name: by.Name, Reason: cmp.Or(l.AuditReason, by.Reason)}
 	}
-	return DeadLetterAction{
+	return Action{
 		admit: func(l DeadLetter) error {
 			if !l.ShouldRedrive(opts) {
 				return fmt.Errorf("%w: %s", dedupe.ErrNotAllowed, l.Explanation)
@@ -87,7 +87,7 @@ func (l DeadLetter) orderingKey() orderingKey {
 }
 
 // checkGroupOrder returns errEarlierUnsent if l has to wait for an earlier dead letter whose redrive failed.
-func (b *DeadLetterBatch) checkGroupOrder(l DeadLetter) error {
+func (b *Batch) checkGroupOrder(l DeadLetter) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if first, ok := b.unsent[l.orderingKey()]; ok && first != l.Message.ID {
@@ -97,7 +97,7 @@ func (b *DeadLetterBatch) checkGroupOrder(l DeadLetter) error {
 }
 
 // recordResult marks l as settled if err is nil, and otherwise holds back the rest of its group.
-func (b *DeadLetterBatch) recordResult(l DeadLetter, err error) {
+func (b *Batch) recordResult(l DeadLetter, err error) {
 	if errors.Is(err, dedupe.ErrNotAllowed) { // The operator saw in the preview that this dead letter would stay.
 		return
 	}
@@ -113,7 +113,7 @@ func (b *DeadLetterBatch) recordResult(l DeadLetter, err error) {
 	}
 }
 
-func (b *DeadLetterBatch) auditAndRecheck(ctx context.Context, l DeadLetter, by triage.Actor) error {
+func (b *Batch) auditAndRecheck(ctx context.Context, l DeadLetter, by triage.Actor) error {
 	b.extendVisibilityIfDue(ctx)
 	if err := b.client.Triage.WriteIntentAuditEntry(ctx, by, string(triage.ActionRedrive), l.Record); err != nil {
 		return err
@@ -125,7 +125,7 @@ func (b *DeadLetterBatch) auditAndRecheck(ctx context.Context, l DeadLetter, by 
 	return err
 }
 
-func (b *DeadLetterBatch) send(ctx context.Context, l DeadLetter) error {
+func (b *Batch) send(ctx context.Context, l DeadLetter) error {
 	if err := b.checkGroupOrder(l); err != nil { // An earlier dead letter may have failed since l was admitted.
 		return err
 	}
@@ -133,7 +133,7 @@ func (b *DeadLetterBatch) send(ctx context.Context, l DeadLetter) error {
 }
 
 // sendTogether sends the dead letters in few requests if the source can do that, as package kafkaadmin's can.
-func (b *DeadLetterBatch) sendTogether(ctx context.Context, deadLetters []DeadLetter) (sent []bool, _ error) {
+func (b *Batch) sendTogether(ctx context.Context, deadLetters []DeadLetter) (sent []bool, _ error) {
 	source, ok := b.redriver.DeadLetters.(interface {
 		SendTogether(ctx context.Context, messages []*queue.Message) (sent []bool, err error)
 	})
@@ -151,7 +151,7 @@ func (b *DeadLetterBatch) sendTogether(ctx context.Context, deadLetters []DeadLe
 // current revision of the record. Other changes since the preview are expected and allowed: if two dead letters share a
 // key, redriving the first changes the record of the second. The check is skipped if the dead letter's key or operation
 // is not known.
-func (b *DeadLetterBatch) recheckRecord(ctx context.Context, l DeadLetter) error {
+func (b *Batch) recheckRecord(ctx context.Context, l DeadLetter) error {
 	if l.Record.Key.ID == "" || l.LacksOperationName() {
 		return nil
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-func redriveOne(ctx context.Context, b *redrive.DeadLetterBatch, l redrive.DeadLetter, opts redrive.RedriveOptions) error {
+func redriveOne(ctx context.Context, b *redrive.Batch, l redrive.DeadLetter, opts redrive.Options) error {
 	stopAtError := func(_ redrive.DeadLetter, result error) error { return result }
 	return b.Apply(ctx, b.RedriveAction(ann, opts), []redrive.DeadLetter{l}, 0, stopAtError)
 }
@@ -23,8 +23,8 @@ func redriveOne(ctx context.Context, b *redrive.DeadLetterBatch, l redrive.DeadL
 // The CLI and the console filter out these dead letters first, so only this test covers the action's own check.
 func TestRedriveRejectsBlockedAndInvalidDeadLetters(t *testing.T) {
 	t.Parallel()
-	for fate, in := range map[redrive.PredictedRedriveOutcome]redrive.RedriveOptions{
-		redrive.RedriveBlocked: {IncludeInvalid: true}, redrive.RedriveInvalid: {},
+	for fate, in := range map[redrive.Outcome]redrive.Options{
+		redrive.Blocked: {IncludeInvalid: true}, redrive.Invalid: {},
 	} {
 		err := redriveOne(t.Context(), redrive.NewEmptyBatch(), redrive.DeadLetter{Outcome: fate}, in)
 		if !errors.Is(err, dedupe.ErrNotAllowed) {
@@ -59,10 +59,10 @@ func (b fixture) redrive(reason string, runBy time.Time, meanwhile func()) (sent
 		sent = true
 		return nil
 	}}
-	first := redrive.DeadLetterFilter{Routing: redrive.OperationRouting{Operations: []string{"job"}}, Limit: 1}
+	first := redrive.Filter{Routing: redrive.OperationRouting{Operations: []string{"job"}}, Limit: 1}
 	batch := must(b.deadLetters().ReceiveDeadLetters(ctx, redriver, first))
 	meanwhile()
-	err = redriveOne(ctx, batch, batch.DeadLetters[0], redrive.RedriveOptions{IncludeInvalid: true, Named: true})
+	err = redriveOne(ctx, batch, batch.DeadLetters[0], redrive.Options{IncludeInvalid: true, Named: true})
 	return sent, errors.Join(err, batch.Close(ctx))
 }
 

@@ -13,7 +13,7 @@ import (
 
 // PreviewAgain rereads the records of the given dead letters, which must belong to the batch. It returns a new preview
 // for each message whose record or prediction has changed.
-func (b *DeadLetterBatch) PreviewAgain(
+func (b *Batch) PreviewAgain(
 	ctx context.Context, deadLetters []DeadLetter,
 ) (map[*queue.Message]DeadLetter, error) {
 	previews, err := triage.MapConcurrently(ctx, triage.RateAndProgressOptions{}, deadLetters,
@@ -37,9 +37,9 @@ func (b *DeadLetterBatch) PreviewAgain(
 }
 
 // ReceiveMore searches the rest of the dead-letter queue for up to limit more dead letters, and adds them to
-// b.DeadLetters, which it sorts again. If keys are given, it selects only those; see [DeadLetterFilter].Keys. It
+// b.DeadLetters, which it sorts again. If keys are given, it selects only those; see [Filter].Keys. It
 // returns the matches, even with an error.
-func (b *DeadLetterBatch) ReceiveMore(ctx context.Context, limit int, keys ...string) ([]DeadLetter, error) {
+func (b *Batch) ReceiveMore(ctx context.Context, limit int, keys ...string) ([]DeadLetter, error) {
 	filter, before, total := b.filter, len(b.DeadLetters), b.Received()+b.Unread
 	filter.Keys = keys
 	filter.Limit = before + limit
@@ -60,7 +60,7 @@ func (b *DeadLetterBatch) ReceiveMore(ctx context.Context, limit int, keys ...st
 
 // addPassedOver applies filter to the messages that did not match an earlier filter. On Kafka, the batch still holds
 // them, so they will not arrive again.
-func (b *DeadLetterBatch) addPassedOver(ctx context.Context, filter deadLetterMatcher) error {
+func (b *Batch) addPassedOver(ctx context.Context, filter deadLetterMatcher) error {
 	passedOver := slices.DeleteFunc(b.heldMessages(), func(m *queue.Message) bool {
 		return slices.ContainsFunc(b.DeadLetters, func(l DeadLetter) bool { return l.Message == m })
 	})

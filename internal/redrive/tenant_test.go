@@ -36,13 +36,13 @@ func TestAssumedTenantTravelsWithARedriveAndBlocksADiscard(t *testing.T) {
 					sent = dlqmeta.ParseIdentity(m.Identity)
 					return nil
 				},
-			}, redrive.DeadLetterFilter{
+			}, redrive.Filter{
 				Routing: redrive.OperationRouting{Operations: []string{"job"}, DefaultOperation: "job"},
 				Scope:   triage.Scope{Tenant: c.scope}, Limit: 1,
 			}))
 			l := batch.DeadLetters[0]
 			basetest.WantEqual(t, name+": discard blocked", l.PlanDiscard().Blocked, c.wantBlocked)
-			basetest.Must(t, redriveOne(t.Context(), batch, l, redrive.RedriveOptions{}))
+			basetest.Must(t, redriveOne(t.Context(), batch, l, redrive.Options{}))
 			basetest.WantEqual(t, name+": redriven for", sent.RedrivenFor, c.assume)
 		})
 	}

@@ -143,12 +143,12 @@ func (s *refundEnv) redrive() {
 	redriver, err := client.Queues["refund"].OpenRedriver(ctx)
 	s.must(err)
 	tool := redrive.Client{Triage: &triage.Client{Dedupe: client.Dedupe, AuditSink: client.AuditSink}}
-	batch, err := tool.ReceiveDeadLetters(ctx, redrive.Redriver(*redriver), redrive.DeadLetterFilter{Routing: routing})
+	batch, err := tool.ReceiveDeadLetters(ctx, redrive.Redriver(*redriver), redrive.Filter{Routing: routing})
 	s.must(err)
 	if len(batch.DeadLetters) != 1 || batch.DeadLetters[0].Record.Key.ID != "r-1" {
 		s.t.Fatalf("got dead letters %+v, want exactly one, for record r-1", batch.DeadLetters)
 	}
-	action := batch.RedriveAction(triage.Actor{Name: "ann", Reason: "fixed"}, redrive.RedriveOptions{})
+	action := batch.RedriveAction(triage.Actor{Name: "ann", Reason: "fixed"}, redrive.Options{})
 	s.must(batch.Apply(ctx, action, batch.DeadLetters, 0, func(_ redrive.DeadLetter, err error) error { return err }))
 	s.must(batch.Close(ctx))
 }

@@ -202,7 +202,7 @@ func retryFailed(ctx context.Context, c *triage.Client, l *redrive.DeadLetter) e
 	if l.Record.State != store.StateFailed {
 		return nil
 	}
-	l.Outcome = redrive.RedriveRuns
+	l.Outcome = redrive.Runs
 	_, err := c.Decide(ctx, l.Record, triage.Decision{
 		Action: triage.ActionAllowRetry, By: triage.Actor{Name: "ann", Reason: "the cause is fixed"},
 		Revision: l.Record.Revision,
@@ -211,7 +211,7 @@ func retryFailed(ctx context.Context, c *triage.Client, l *redrive.DeadLetter) e
 }
 
 func sendAll(_ context.Context, _ *triage.Client, l *redrive.DeadLetter) error {
-	l.Outcome = redrive.RedriveRuns
+	l.Outcome = redrive.Runs
 	return nil
 }
 
@@ -263,7 +263,7 @@ func (m mutant) Decide(ctx context.Context, rec store.Record, d triage.Decision)
 }
 
 func (m mutant) PreviewRedrive(
-	ctx context.Context, s redrive.DeadLetterFilter, message *queue.Message,
+	ctx context.Context, s redrive.Filter, message *queue.Message,
 ) (redrive.DeadLetter, error) {
 	l, err := runbooks.UnmodifiedClient(m.Client).PreviewRedrive(ctx, s, message)
 	if err == nil && m.afterPreview != nil {

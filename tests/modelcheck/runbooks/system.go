@@ -35,7 +35,7 @@ type operatorClient struct{ *triage.Client }
 
 // PreviewRedrive implements [TriageClient].
 func (c operatorClient) PreviewRedrive(
-	ctx context.Context, filter redrive.DeadLetterFilter, m *queue.Message,
+	ctx context.Context, filter redrive.Filter, m *queue.Message,
 ) (redrive.DeadLetter, error) {
 	return (&redrive.Client{Triage: c.Client}).PreviewRedrive(ctx, filter, m)
 }
@@ -45,7 +45,7 @@ type TriageClient interface {
 	Decide(context.Context, store.Record, triage.Decision) (store.Record, error)
 	PlanBulk(context.Context, triage.BulkKeyList, triage.Decision, triage.RateAndProgressOptions) (triage.BulkDecision,
 		error)
-	PreviewRedrive(context.Context, redrive.DeadLetterFilter, *queue.Message) (redrive.DeadLetter, error)
+	PreviewRedrive(context.Context, redrive.Filter, *queue.Message) (redrive.DeadLetter, error)
 }
 
 // A model runs the real code on one state at a time. Only the state changes during a search.
