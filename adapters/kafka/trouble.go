@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/sentinel"
 )
 
 // The client retries an unreachable leader forever without reporting an error, and a failed commit stops nothing. A
@@ -60,7 +60,7 @@ func (s *Source) alertOnTrouble(ctx context.Context) {
 		if partitions, err := s.partitionsInTrouble(kind.of); err != nil {
 			s.troubleLoggedAt = time.Now()
 			s.cfg.Logger.ErrorContext(ctx, kind.text+"; see docs/kafka.md#"+kind.section,
-				"alert", engine.AlertFailing, "cause", "partition", "partition_names", partitions, "err", err)
+				"alert", sentinel.AlertFailing, "cause", "partition", "partition_names", partitions, "err", err)
 		}
 	}
 }

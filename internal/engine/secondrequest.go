@@ -6,6 +6,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/httpretryguard"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/sentinel"
 )
 
 // This file reports a step that tried to send more than one HTTP request.
@@ -46,7 +47,7 @@ func (op *Operation) reportExtraRequests(
 		op.mu.Unlock()
 		op.logger().ErrorContext(ctx, "blocked a second HTTP request to another host, "+
 			"and the step may complete without it; "+secondHostAdvice,
-			"alert", AlertFailing, "cause", outcome.IncidentSecondHost.String(),
+			"alert", sentinel.AlertFailing, "cause", outcome.IncidentSecondHost.String(),
 			"step", name, "host", requests.Host, "blocked_host", requests.SecondHost)
 	case requests.Blocked:
 		op.logger().WarnContext(ctx, reasonSecondRequest, "step", name)

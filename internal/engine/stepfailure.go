@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
+
+	"github.com/claimonce/claimonce/internal/sentinel"
 )
 
 // This file decides what may follow a step that has failed without a side effect. Once another step may have taken
@@ -87,7 +89,7 @@ func (op *Operation) reportRefusalLocked(ctx context.Context) {
 	}
 	op.steps.refusalPaged = true
 	op.logger().ErrorContext(ctx, "the handler continued after a failed step",
-		"alert", AlertFailing, "cause", CauseStepRefused, "err", op.steps.refusal)
+		"alert", sentinel.AlertFailing, "cause", CauseStepRefused, "err", op.steps.refusal)
 }
 
 // PagesForRefusedStep reports whether the transition that is being observed with ctx ends the attempt whose refused
