@@ -16,7 +16,6 @@ import (
 	"github.com/claimonce/claimonce/dedupe/outcome"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -113,7 +112,7 @@ func TestCompletedOperationWithoutUsableResultIsAcked(t *testing.T) {
 		bubble(t, byMode["no_rerun"], dedupe.Config{}, func(t *testing.T, _ *faultyStore, client *dedupe.Client) {
 			wantAction(t, client, errors.New("timeout"), dedupe.ActionRetry)
 			seen, res := loadRecord(t.Context(), client, key), &dedupe.Result{Body: []byte(body)}
-			if _, err := triage.ResolveOutcome(t.Context(), client, seen, "ann", "paid", store.StateCompleted,
+			if _, err := dedupetest.Resolve(t.Context(), client, seen, "ann", "paid", store.StateCompleted,
 				res); err != nil {
 				t.Fatal(err)
 			}

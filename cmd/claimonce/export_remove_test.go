@@ -15,7 +15,6 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 )
@@ -121,7 +120,7 @@ func (h *harness) completeVoided(id string, size int) {
 	h.void(id)
 	res := &dedupe.Result{Status: 200, Body: basetest.IncompressibleBytes(size)}
 	time.Sleep(40 * day)
-	_, err := triage.ResolveOutcome(t.Context(), client, h.wantState(keyOf(id), store.StateRetryable), "ann", "paid",
+	_, err := dedupetest.Resolve(t.Context(), client, h.wantState(keyOf(id), store.StateRetryable), "ann", "paid",
 		store.StateCompleted, res)
 	if err != nil {
 		t.Fatal(err)

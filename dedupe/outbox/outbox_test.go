@@ -17,7 +17,7 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/internal/unaudited"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -91,7 +91,7 @@ func TestAllowRetryRejectsCompletedOperationWithUnsentMessages(t *testing.T) {
 	office, reg := &fakeSender{}, newMapStore()
 	client := newClient(t, reg, dedupe.AtLeastOnce(), office.DedupeConfig())
 	rec := completing(t, client, dedupe.Result{}, sendingTo(t, "mails"))
-	_, err := triage.ApplyOverride(t.Context(), client, rec, rules.OperatorOverride{
+	_, err := unaudited.Override(t.Context(), client, rec, rules.OperatorOverride{
 		Action: rules.ActionAllowRetry, Operator: "ann", Reason: "lost",
 	})
 	if !errors.Is(err, dedupe.ErrNotAllowed) || !reg.Get(key).HasUnsentMessages() {
@@ -274,7 +274,7 @@ func TestOperatorResolutionCanIncludeOutboxMessages(t *testing.T) {
 	client := newClient(t, reg, dedupe.AtMostOnce(), office.DedupeConfig())
 	inHandler(t, client, func(context.Context, *dedupe.Operation) error { return errors.New("timed out") })
 	resolve := func(msg dedupe.OutboxMessage) (store.Record, error) {
-		return triage.ResolveOutcome(t.Context(), client, reg.Get(key), "ann", "found it", store.StateCompleted,
+		return dedupetest.Resolve(t.Context(), client, reg.Get(key), "ann", "found it", store.StateCompleted,
 			&dedupe.Result{Body: []byte("1"), OutboxMessages: []dedupe.OutboxMessage{msg}})
 	}
 	_, err := resolve(dedupe.OutboxMessage{Body: []byte("to nobody")})

@@ -17,7 +17,6 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
 )
@@ -178,7 +177,7 @@ func TestPreviouslyScheduledCheckDoesNotDelayLookup(t *testing.T) {
 			time.Sleep(6 * time.Hour)
 			rec, err := engine.FromClient(client).Load(t.Context(), keyOf(1))
 			if err == nil {
-				_, err = triage.ResolveOutcome(t.Context(), client, rec, "ann", "the bank says no",
+				_, err = dedupetest.Resolve(t.Context(), client, rec, "ann", "the bank says no",
 					store.StateRetryable, nil)
 			}
 			if err != nil {

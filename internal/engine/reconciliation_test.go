@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/internal/unaudited"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -94,7 +94,7 @@ func TestACorrectionNeitherLosesNorRepeatsMessages(t *testing.T) {
 	t.Parallel()
 	_, client := newEncryptingClient(t)
 	first := completing(t, client, dedupe.Result{Body: []byte("wrong")}, sendingTo(t, "mails"))
-	if _, err := triage.ApplyOverride(t.Context(), client, first, correction("right")); !errors.Is(err,
+	if _, err := unaudited.Override(t.Context(), client, first, correction("right")); !errors.Is(err,
 		dedupe.ErrNotAllowed) {
 		t.Fatalf("with unsent messages: got %v, want a rejection", err)
 	}
@@ -102,7 +102,7 @@ func TestACorrectionNeitherLosesNorRepeatsMessages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if rec, err = triage.ApplyOverride(t.Context(), client, rec, correction("right")); err != nil {
+	if rec, err = unaudited.Override(t.Context(), client, rec, correction("right")); err != nil {
 		t.Fatal(err)
 	}
 	if res := replayedResult(t, client, claim(t, client, bodyA).Record); string(res.Body) != "right" ||
@@ -132,7 +132,7 @@ func TestHarmfulCorrectionsAreRejected(t *testing.T) {
 		})
 		rec := completing(t, worker, dedupe.Result{Body: []byte("wrong"), Replay: c.replay})
 		other := newClient(t, mapStore, dedupe.AtLeastOnce(), dedupe.Config{MaxResultBytes: 10})
-		_, err := triage.ApplyOverride(t.Context(), other, rec, correction(c.body))
+		_, err := unaudited.Override(t.Context(), other, rec, correction(c.body))
 		if err == nil || mapStore.Get(key).Revision != rec.Revision {
 			t.Errorf("%s: got %v, want an error and no write", name, err)
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/internal/unaudited"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -57,7 +57,7 @@ func TestOverrideChangesKeysOnlyAfterAKnownOutcome(t *testing.T) {
 		override := rules.OperatorOverride{
 			Action: rules.ActionAllowRetry, Operator: "ann", Reason: "fixed",
 		}
-		if _, err := triage.ApplyOverride(t.Context(), client, s.Record, override); err != nil {
+		if _, err := unaudited.Override(t.Context(), client, s.Record, override); err != nil {
 			t.Fatal(err)
 		}
 		second, s := attemptWith(t, client, dedupe.Unknown(no), "pay")
@@ -135,7 +135,7 @@ func TestAllowRetryUsesNewKeyIfNoAttemptTookEffect(t *testing.T) {
 		override := rules.OperatorOverride{
 			Action: rules.ActionAllowRetry, Operator: "ann", Reason: "funded",
 		}
-		rec, err := triage.ApplyOverride(t.Context(), client, s.Record, override)
+		rec, err := unaudited.Override(t.Context(), client, s.Record, override)
 		if err != nil || rec.MayHaveUnrecordedEffect() {
 			t.Errorf("%v: got %v and MayHaveUnrecordedEffect %t, want retryable and false",
 				mode, err, rec.MayHaveUnrecordedEffect())

@@ -12,7 +12,7 @@ import (
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/sentinel"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/internal/unaudited"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -62,15 +62,15 @@ func TestDecisionsRequireOperatorAndReason(t *testing.T) {
 	deduper := newClient(t, mapStore, byMode["no_rerun"], cfg)
 	ctx := t.Context()
 	for name, err := range map[string]error{
-		"resolve without an operator": errOf(triage.ResolveOutcome(ctx, deduper,
+		"resolve without an operator": errOf(dedupetest.Resolve(ctx, deduper,
 			loadRecord(ctx, deduper, key), "", "looked", store.StateRetryable, nil)),
-		"resolve without a reason": errOf(triage.ResolveOutcome(ctx, deduper,
+		"resolve without a reason": errOf(dedupetest.Resolve(ctx, deduper,
 			loadRecord(ctx, deduper, key), "ann", "", store.StateRetryable, nil)),
-		"override without an operator": errOf(triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
+		"override without an operator": errOf(unaudited.Override(ctx, deduper, loadRecord(ctx, deduper, key),
 			rules.OperatorOverride{
 				Action: rules.ActionAllowRetry, Reason: "looked",
 			})),
-		"override without a reason": errOf(triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
+		"override without a reason": errOf(unaudited.Override(ctx, deduper, loadRecord(ctx, deduper, key),
 			rules.OperatorOverride{
 				Action: rules.ActionAllowRetry, Operator: "ann",
 			})),
@@ -82,15 +82,15 @@ func TestDecisionsRequireOperatorAndReason(t *testing.T) {
 	if _, swaps := mapStore.TakeCallCounts(); swaps+len(seen) > 0 {
 		t.Errorf("incomplete decisions caused %d writes and %d observed transitions, want none", swaps, len(seen))
 	}
-	if _, err := triage.ResolveOutcome(ctx, deduper, loadRecord(ctx, deduper, key),
+	if _, err := dedupetest.Resolve(ctx, deduper, loadRecord(ctx, deduper, key),
 		"ann", "phoned", store.StateRetryable, nil); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := triage.ResolveOutcome(ctx, deduper, loadRecord(ctx, deduper, key),
+	if _, err := dedupetest.Resolve(ctx, deduper, loadRecord(ctx, deduper, key),
 		"bob", "purged", store.StateTerminated, nil); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := triage.ApplyOverride(ctx, deduper, loadRecord(ctx, deduper, key),
+	if _, err := unaudited.Override(ctx, deduper, loadRecord(ctx, deduper, key),
 		rules.OperatorOverride{
 			Action: rules.ActionAllowRetry, Operator: "eve", Reason: "wrong",
 		}); err != nil {
@@ -100,7 +100,7 @@ func TestDecisionsRequireOperatorAndReason(t *testing.T) {
 		seen[1].Operator != "bob" || seen[2].Operator != "eve" {
 		t.Errorf("observed %+v, want three transitions with their operator and reason", seen)
 	}
-	err := errOf(triage.ResolveOutcome(ctx, deduper, loadRecord(ctx, deduper, key), "ann", "again",
+	err := errOf(dedupetest.Resolve(ctx, deduper, loadRecord(ctx, deduper, key), "ann", "again",
 		store.StateRetryable,
 		nil))
 	if !errors.Is(err, sentinel.ErrNotAllowed) || seen[3].Outcome != outcome.NotAllowed || seen[3].Err != nil {

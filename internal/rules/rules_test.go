@@ -18,6 +18,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
 	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/internal/unaudited"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
@@ -230,14 +231,14 @@ func decisions() map[string]func(context.Context, *dedupe.Client, store.Record) 
 		store.StateCompleted, store.StateFailed, store.StateTerminated, store.StateRetryable, store.StateUnknown,
 	} {
 		m["resolve to "+to.String()] = func(ctx context.Context, client *dedupe.Client, seen store.Record) error {
-			return errOf(triage.ResolveOutcome(ctx, client, seen, "ann", "looked", to, nil))
+			return errOf(dedupetest.Resolve(ctx, client, seen, "ann", "looked", to, nil))
 		}
 	}
 	for _, action := range []rules.OverrideAction{
 		rules.ActionAllowRetry, rules.ActionDropMessages, rules.OverrideAction(9),
 	} {
 		m["override: "+action.String()] = func(ctx context.Context, client *dedupe.Client, seen store.Record) error {
-			return errOf(triage.ApplyOverride(ctx, client, seen, rules.OperatorOverride{
+			return errOf(unaudited.Override(ctx, client, seen, rules.OperatorOverride{
 				Action: action, Operator: "ann", Reason: "looked",
 			}))
 		}
@@ -352,7 +353,7 @@ func TestOversizedResultDoesNotFailResolution(t *testing.T) {
 		},
 		"operator": func(t *testing.T, client *dedupe.Client, res *store.Result) (store.Record, error) {
 			t.Helper()
-			return triage.ResolveOutcome(t.Context(), client, loadRecord(t.Context(), client, key),
+			return dedupetest.Resolve(t.Context(), client, loadRecord(t.Context(), client, key),
 				"ann", "found", store.StateCompleted, res)
 		},
 	} {

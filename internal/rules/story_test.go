@@ -19,7 +19,7 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/internal/unaudited"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -227,11 +227,11 @@ func (h *harness) operator(what string) {
 	ctx := context.Background()
 	var err error
 	if state, ok := store.ParseState(what); ok {
-		_, err = triage.ResolveOutcome(ctx, client, loadRecord(ctx, client, key), "ann", "looked at the provider",
+		_, err = dedupetest.Resolve(ctx, client, loadRecord(ctx, client, key), "ann", "looked at the provider",
 			state, nil)
 	} else {
 		action := map[string]rules.OverrideAction{"allow-retry": rules.ActionAllowRetry}[what]
-		_, err = triage.ApplyOverride(ctx, client, loadRecord(ctx, client, key), rules.OperatorOverride{
+		_, err = unaudited.Override(ctx, client, loadRecord(ctx, client, key), rules.OperatorOverride{
 			Action: action, Operator: "ann", Reason: "looked",
 		})
 	}

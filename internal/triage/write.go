@@ -3,7 +3,6 @@ package triage
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/unaudited"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 )
@@ -19,8 +19,9 @@ import (
 // rules) as a worker's writes, so the write is conditional on the record that the caller has seen.
 
 // writeDecision applies a decision and audits its outcome. ev is either a [rules.Resolve], which supplies the outcome
-// of an operation or step, or a [rules.OperatorOverride] (see [ApplyOverride]). Call [Client.WriteIntentAuditEntry]
-// first, because a record must never change without an audit entry showing who changed it.
+// of an operation or step, or a [rules.OperatorOverride] (see [unaudited.Override]). Call
+// [Client.WriteIntentAuditEntry] first, because a record must never change without an audit entry showing who changed
+// it.
 func (c *Client) writeDecision(
 	ctx context.Context, rec store.Record, ev rules.Event, action, reason string,
 ) (store.Record, error) {
@@ -53,10 +54,10 @@ func (c *Client) writeDecision(
 	}
 	// A dedupe.Client is the public wrapper of an engine.
 	if e, ok := ev.(rules.Resolve); ok {
-		rec, err = writeResolution(ctx, engine.WrapOpaque[dedupe.Client](eng), rec, e)
+		rec, err = unaudited.Resolve(ctx, engine.WrapOpaque[dedupe.Client](eng), rec, e)
 	} else {
 		o, _ := ev.(rules.OperatorOverride)
-		rec, err = ApplyOverride(ctx, engine.WrapOpaque[dedupe.Client](eng), rec, o)
+		rec, err = unaudited.Override(ctx, engine.WrapOpaque[dedupe.Client](eng), rec, o)
 	}
 	if errors.Is(err, context.Canceled) {
 		err = fmt.Errorf("interrupted during the change, which may have been made, so inspect the record: %w", err)
@@ -74,93 +75,4 @@ func (c *Client) dedupeWindowFor(rec store.Record) time.Duration {
 		return max(window, rules.DefaultWindow)
 	}
 	return window
-}
-
-var errMissingActor = errors.New("an operator's decision requires the operator's name and a reason")
-
-// ResolveOutcome records the outcome of an operation that is unknown, retryable or past its lease, or overrides the
-// outcome of a finished one. It costs one write. It skips auditing and confirmations, so it is only for tests. Tools
-// use [Client.Decide].
-//
-// The target state must be StateCompleted, StateTerminated or StateRetryable. If res is not nil, its OutboxMessages are
-// stored to be sent later.
-func ResolveOutcome(
-	ctx context.Context, client *dedupe.Client, seen store.Record, operator, reason string, to store.State,
-	res *dedupe.Result,
-) (store.Record, error) {
-	return writeResolution(ctx, client, seen, rules.Resolve{To: to, Result: res, Reason: reason, Operator: operator})
-}
-
-func writeResolution(
-	ctx context.Context, client *dedupe.Client, seen store.Record, e rules.Resolve,
-) (store.Record, error) {
-	e.NewOwner = rand.Text() // On a retryable or terminal record, this token fences off the last worker.
-	err := errMissingActor
-	if e.Operator != "" && e.Reason != "" {
-		e.Result, err = encodeResult(ctx, engine.FromClient(client), seen, e.NewOwner, e.Result)
-	}
-	if err != nil {
-		return store.Record{}, &engine.Error{Op: e.Name(), Key: seen.Key, Err: err}
-	}
-	return engine.FromClient(client).ApplyEvent(ctx, seen, e)
-}
-
-// ApplyOverride allows a retry, drops messages, corrects a result or imports a key. It costs one write.
-// Operator and Reason are required. Like [ResolveOutcome], it neither audits nor asks for confirmations.
-func ApplyOverride(
-	ctx context.Context, client *dedupe.Client, seen store.Record, o rules.OperatorOverride,
-) (store.Record, error) {
-	o.NewOwner = rand.Text()
-	var err error
-	switch {
-	case o.Operator == "" || o.Reason == "":
-		err = errMissingActor
-	case o.Action == rules.ActionCorrectResult && o.Result != nil:
-		o.Result, err = encodeCorrectedResult(ctx, engine.FromClient(client), seen, o)
-	}
-	if err != nil {
-		return store.Record{}, &engine.Error{Op: o.Name(), Key: seen.Key, Err: err}
-	}
-	return engine.FromClient(client).ApplyEvent(ctx, seen, o)
-}
-
-// encodeResult prepares a result and its outbox messages for the store. owner is the decision's unique token.
-func encodeResult(
-	ctx context.Context, eng *engine.Engine, rec store.Record, owner string, res *dedupe.Result,
-) (_ *dedupe.Result, err error) {
-	if res == nil {
-		return nil, nil
-	}
-	clone := *res
-	clone.OutboxMessages, err = eng.AppendOutbox(ctx, rec, nil, res.OutboxMessages...)
-	if err != nil {
-		return nil, err
-	}
-	return prepareWholeResult(ctx, eng, rec, owner, clone)
-}
-
-// encodeCorrectedResult prepares an operator's replacement for the result of a completed record. It fails if the new
-// body cannot be stored, or if it would replace an encrypted body with plaintext.
-func encodeCorrectedResult(
-	ctx context.Context, eng *engine.Engine, rec store.Record, o rules.OperatorOverride,
-) (*dedupe.Result, error) {
-	if resultStorageOf(eng).WouldDropEncryption(rec) {
-		return nil, fmt.Errorf("%w %s: its result is sealed; correct it from a program that has the Codec",
-			dedupe.ErrNotAllowed, rules.StateOf(&rec, eng.Now()))
-	}
-	return prepareWholeResult(ctx, eng, rec, o.NewOwner, *o.Result)
-}
-
-// prepareWholeResult fails where [engine.Engine.PrepareResult] would drop the body. Unlike a worker, an operator can
-// try again with a smaller result or none.
-func prepareWholeResult(
-	ctx context.Context, eng *engine.Engine, rec store.Record, owner string, res dedupe.Result,
-) (*dedupe.Result, error) {
-	prepared := eng.PrepareResult(ctx, rec, owner, res)
-	if prepared.Omitted != res.Omitted {
-		return nil, fmt.Errorf("nothing was changed, because the result cannot be stored (%s); "+
-			"resolve the operation with a smaller result or none, or check MaxResultBytes, Blobs and Codec",
-			prepared.Omitted)
-	}
-	return &prepared, nil
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
-	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -59,7 +58,7 @@ func TestRecordExpiresOnlyAfterMessagesAreSent(t *testing.T) {
 				dedupe.Unknown(errPlain))
 			result := &store.Result{Body: large.Body, OutboxMessages: []store.OutboxMessage{reply}}
 			seen := dedupetest.LoadRecord(t.Context(), client, key)
-			rec, err := triage.ResolveOutcome(t.Context(), client, seen, "ann", "found it", store.StateCompleted,
+			rec, err := dedupetest.Resolve(t.Context(), client, seen, "ann", "found it", store.StateCompleted,
 				result)
 			if err != nil {
 				t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
-	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/internal/unaudited"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
@@ -69,7 +69,7 @@ func TestRedriveWithReconcilerPaysEachOperationOnce(t *testing.T) {
 		h.aws.sendKeyed("finished", `{"amount":1}`) // its producer sends it again before the redrive
 		elapse(5 * time.Second)
 		h.aws.wantState(keyOf("finished"), store.StateCompleted)
-		_, err := triage.ApplyOverride(t.Context(), w.Dedupe(), workertest.LoadRecord(t, w.Dedupe(), keyOf("declined")),
+		_, err := unaudited.Override(t.Context(), w.Dedupe(), workertest.LoadRecord(t, w.Dedupe(), keyOf("declined")),
 			rules.OperatorOverride{
 				Action: rules.ActionAllowRetry, Operator: "ops", Reason: "the account was opened",
 			})
