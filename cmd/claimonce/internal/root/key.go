@@ -1,0 +1,242 @@
+package root
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/shellword"
+	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/tablescan"
+	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/store"
+)
+
+// This file finds the record that a KEY argument names, and prints keys so that they can be pasted into commands. KEY
+// is an idempotency key, a record's full id (which includes its tenant and operation), or the hash that logs show in
+// place of a key. A hash cannot be reversed, so it is searched for among the records that need attention. With --scan,
+// inspect searches the whole table, and also accepts a downstream key or a provider's id.
+
+func (a *app) addScopeFlags(cmd *cobra.Command, s *triage.Scope) {
+	cmd.Flags().StringVarP(&s.Operation, "operation", "o", a.getenv("CLAIMONCE_OPERATION"),
+		"`name` of the operation (default $CLAIMONCE_OPERATION)")
+	a.addTenantFlag(cmd, &s.Tenant)
+}
+
+func (a *app) addTenantFlag(cmd *cobra.Command, tenant *string) {
+	cmd.Flags().StringVarP(tenant, "tenant", "t", "", "`name` of the tenant, if you use tenants")
+}
+
+// loggedHashPattern matches a key hash on its own, as a log attribute, or as [dedupe.Key.String] prints it in errors.
+var loggedHashPattern = regexp.MustCompile(`(?:^|hash=|#)([0-9a-f]{16}):?$`)
+
+// hashHint returns advice for an argument that looks like a key hash, or "". A real key can look the same.
+func hashHint(arg string) string {
+	if match := loggedHashPattern.FindStringSubmatch(arg); match != nil {
+		return "use hash:" + match[1] + " if this is a hash from a log"
+	}
+	return ""
+}
+
+// otherIDHint is the advice for any other argument that finds no record.
+const otherIDHint = "use inspect --scan if this is a downstream key or the provider's id"
+
+// searchFlags holds the flags that control scanning the whole table.
+type searchFlags struct {
+	enabled bool
+	rate    readRateFlag
+}
+
+func (s *searchFlags) addFlags(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&s.enabled, "scan", false,
+		"search the whole table for KEY, at half a read unit per 4 KiB")
+	s.rate.addFlag(cmd)
+}
+
+// findRecord loads the record identified by a KEY argument. If there is none and scan is enabled, it searches the whole
+// table. Commands that change records must not enable it, because a provider's id could select the wrong record.
+func (a *app) findRecord(
+	ctx context.Context, cmd *cobra.Command, s triage.Scope, arg string, scan searchFlags,
+) (store.Record, error) {
+	if key, err := store.ParseStoreID(arg); err == nil && s.Operation != "" && !cmd.Flags().Changed("operation") {
+		s.Operation = key.Operation // The operation in a full id overrides $CLAIMONCE_OPERATION.
+	}
+	keys, hash := triage.ParseKeyOrHash(s, arg)
+	rec, err := a.client.FindByKeyOrHash(ctx, s, arg)
+	switch {
+	case scan.enabled && (errors.Is(err, triage.ErrNotFound) || errors.Is(err, triage.ErrNoOperation)):
+		if !cmd.Flags().Changed("operation") {
+			s.Operation = "" // $CLAIMONCE_OPERATION could hide the record, or a second match.
+		}
+		return a.scanForID(ctx, s, arg, scan.rate)
+	case scan.enabled && err == nil && rec.Key.ID == arg:
+		fmt.Fprintln(a.stderr, "warning: this id is an operation's key; to scan for other matches, add --operation=")
+		return rec, nil
+	case errors.Is(err, triage.ErrNoOperation) && hashHint(arg) != "":
+		return rec, usageErrorf("%w: add --operation, or %s", err, hashHint(arg))
+	case errors.Is(err, triage.ErrNoOperation):
+		return rec, usageErrorf("%w: add --operation, and --tenant if you use tenants; %s", err, otherIDHint)
+	case errors.Is(err, triage.ErrAmbiguousKey):
+		return rec, usageErrorf("%w: use %s to select by key, or add --operation= to select by ID or hash",
+			err, shellword.Quote(keys[0].StoreID()))
+	case !errors.Is(err, triage.ErrNotFound):
+		return rec, err
+	case hash == "":
+		hint := cmp.Or(hashHint(arg), otherIDHint)
+		key := keys[len(keys)-1]
+		return rec, fmt.Errorf("%s: %w\nIn case a worker rejected its message, search logs for %s",
+			describeKey(key), a.notFoundError(hint), key.Hash())
+	}
+	return rec, exitError{exitNotFound, fmt.Errorf(
+		"no operation that needs attention matches this hash, --operation and --tenant; to search the whole table: %s",
+		a.commandLine("inspect", arg, "--scan"),
+	)}
+}
+
+// notFoundError lists the reasons why a record may be missing, so that nobody takes it to mean that nothing was paid.
+func (a *app) notFoundError(hint string) error {
+	return fmt.Errorf("%w.\nCheck %s, --operation and --tenant, and %s.\n"+
+		"The record may also have expired, or its message may still be queued or unsent.\n%s",
+		triage.ErrNotFound, a.storeFlagName(), hint, triage.RestoredStoreWarning)
+}
+
+// storeFlagName returns the name of the flag that selects the store in use.
+func (a *app) storeFlagName() string {
+	if a.postgresURL() != "" {
+		return "--postgres"
+	}
+	return "--table"
+}
+
+func (a *app) scanForID(ctx context.Context, s triage.Scope, id string, rate readRateFlag) (store.Record, error) {
+	opts, finish := a.scanOptionsWithProgress(rate)
+	scan := tablescan.NewOperatorScan(ctx, engine.FromClient(a.client.Dedupe), opts)
+	keys, err := triage.ScanForID(ctx, scan, s, id, nil, nil)
+	finish()
+	switch {
+	case err == nil && len(keys) == 0:
+		return store.Record{}, a.notFoundError("that the id is complete.\n" +
+			"A step can pay without recording any id, so also check the unknown outcomes: " + a.commandLine("list"))
+	case err == nil && len(keys) == 1 && keys[0].ID == id:
+		err = rejectedErrorf("this id is an operation's own key, which may be a coincidence; check its name and tenant")
+	case err == nil && len(keys) == 1:
+		rec, err := a.client.Load(ctx, keys[0])
+		// Unlike a hash or a downstream key, a provider's id can equal the key of an operation that never ran.
+		if slices.ContainsFunc(rec.Steps, func(step store.Step) bool { return step.ProviderID == id }) {
+			fmt.Fprintf(a.stderr, "warning: %s matched a provider's id, not a key; showing %s\n",
+				shellword.Quote(id), describeKey(rec.Key))
+		}
+		return rec, err
+	}
+	for _, key := range keys {
+		fmt.Fprintln(a.stderr, "possible match:", a.inspectCommand(key))
+	}
+	return store.Record{}, cmp.Or(err, rejectedErrorf("at least %d operations match this id", len(keys)))
+}
+
+// describeKey formats key for use in a sentence.
+func describeKey(key dedupe.Key) string {
+	text := "operation " + shellword.Quote(key.Operation) + ", key " + shellword.Quote(key.ID)
+	if key.Tenant == "" {
+		return text
+	}
+	return "tenant " + shellword.Quote(key.Tenant) + ", " + text
+}
+
+// keyTableCells returns a table's TENANT, OPERATION and KEY cells, quoted so that each can be pasted into a command.
+func keyTableCells(key dedupe.Key) (tenant, operation, id string) {
+	cell := func(text string) string {
+		switch text {
+		case "":
+			return "-"
+		case "-":
+			return `"-"`
+		}
+		return shellword.Quote(text)
+	}
+	return cell(key.Tenant), cell(key.Operation), cell(key.ID)
+}
+
+// commandLine returns a command for the user to paste. It includes the current store flags so that the command reads
+// the same table. It cannot leak a password, because openPostgres rejects passwords in --postgres.
+func (a *app) commandLine(name string, args ...string) string {
+	return shellword.Quote(slices.Concat([]string{"claimonce", name}, args, a.storeArgs)...)
+}
+
+func storeFlagArgs(cmd *cobra.Command) []string {
+	return changedFlagArgs(cmd, "table", "audit-table", "postgres")
+}
+
+func (a *app) inspectCommand(key dedupe.Key) string { return a.commandLine("inspect", keyArgs(key)...) }
+
+// inspectUsage returns a template of the inspect command, to print below a list of operations.
+func (a *app) inspectUsage() string {
+	return a.commandLine("inspect", "KEY", "-o", "OPERATION") + " [-t TENANT]"
+}
+
+// keyArgs returns the arguments that identify a record in a printed command. They always set the operation, so that
+// $CLAIMONCE_OPERATION cannot make a pasted command act on a different record.
+func keyArgs(key dedupe.Key) []string {
+	if canBeMisread(key) {
+		return []string{key.StoreID(), "--operation="}
+	}
+	return append([]string{key.ID}, scopeArgs(key.Operation, key.Tenant)...)
+}
+
+// scopeArgs returns the flags that select an operation and a tenant.
+func scopeArgs(operation, tenant string) []string {
+	if tenant == "" {
+		return []string{"-o", operation}
+	}
+	return []string{"-o", operation, "-t", tenant}
+}
+
+// canBeMisread reports whether a command could mistake the bare key for a flag, a hash, another record's id, or an
+// empty argument.
+func canBeMisread(key dedupe.Key) bool {
+	keys, _ := triage.ParseKeyOrHash(triage.Scope{}, key.ID)
+	return len(keys) > 0 || strings.HasPrefix(key.ID, "hash:") || strings.HasPrefix(key.ID, "-") ||
+		strings.TrimSpace(key.ID) == ""
+}
+
+func requireOneKey(cmd *cobra.Command, args []string) error {
+	if len(args) != 1 || strings.TrimSpace(args[0]) == "" {
+		list := append([]string{"claimonce", "list"}, storeFlagArgs(cmd)...) // app.storeArgs is not set yet.
+		return usageErrorf("specify one operation by its key. To list the operations that need attention: %s",
+			shellword.Quote(list...))
+	}
+	return nil
+}
+
+func requireNoArgs(cmd *cobra.Command, args []string) error {
+	if len(args) > 0 {
+		return usageErrorf("%s takes only flags, but got %q", cmd.CommandPath(), args[0])
+	}
+	return nil
+}
+
+// shellCompleteKey returns the ids of the operations that need attention, for shell completion.
+func (a *app) shellCompleteKey(cmd *cobra.Command, args []string, _ string) (ids []string, _ cobra.ShellCompDirective) {
+	const timeout = 3 * time.Second // Keep this short, because the user is waiting at the prompt.
+	ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
+	defer cancel()
+	if len(args) > 0 || a.connectReadOnly(ctx) != nil {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	recs, _ := a.client.ListAttention(ctx, triage.Scope{}) // On error, offer whatever was returned.
+	for _, rec := range recs {
+		// Skip ids that need quoting, because the shell's completion script might evaluate them.
+		if id := rec.Key.StoreID(); shellword.Quote(id) == id {
+			ids = append(ids, id)
+		}
+	}
+	return ids, cobra.ShellCompDirectiveNoFileComp
+}

@@ -1,0 +1,46 @@
+package root
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"mime"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/claimonce/claimonce/dedupe"
+)
+
+// readResult reads the body of res from the file that resolve --result names. It refuses a body that does not match
+// res.ContentType, because duplicates could not decode it.
+func (a *app) readResult(file string, res *dedupe.Result) error {
+	mediaType, params, err := mime.ParseMediaType(cmp.Or(res.ContentType, jsonContentType))
+	if err != nil {
+		return usageErrorf("--content-type %q is not valid: %w", res.ContentType, err)
+	}
+	isJSON := strings.HasSuffix(mediaType, "/json") || strings.HasSuffix(mediaType, "+json")
+	charset := params["charset"]
+	isUTF8 := isJSON || strings.EqualFold(charset, "utf-8") || charset == "" && strings.HasPrefix(mediaType, "text/")
+	read := a.readBytes // A binary body may happen to begin with the bytes of a byte order mark.
+	if isUTF8 {
+		read = a.readText
+	}
+	err = read(file, maxResultBytes, func(r io.Reader) (err error) {
+		res.Body, err = io.ReadAll(r)
+		return err
+	})
+	switch {
+	case errors.Is(err, errTooLarge):
+		return fmt.Errorf("reading the result in %s: %w. To resolve the operation without a result, omit --result",
+			file, err)
+	case err != nil:
+		return fmt.Errorf("reading the result in %s: %w", file, err)
+	case isUTF8 && !utf8.Valid(res.Body):
+		return usageErrorf("reading the result in %s: %w", file, errNotUTF8)
+	case isJSON && !json.Valid(res.Body):
+		return usageErrorf("the result is not valid JSON: correct it, or set --content-type")
+	}
+	return nil
+}
