@@ -6,11 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/user"
 	"path/filepath"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -112,101 +109,4 @@ func (s callerIdentityAuditSink) Append(ctx context.Context, entries []audit.Ent
 		entries[i].Caller = s.caller
 	}
 	return s.Sink.Append(ctx, entries)
-}
-
-// whoami returns user@host.
-func whoami() string {
-	name := "unknown"
-	if u, err := user.Current(); err == nil {
-		name = u.Username
-	}
-	host, _ := os.Hostname()
-	return name + "@" + cmp.Or(host, "unknown")
-}
-
-func (a *app) newListDecisionsCmd() *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "decisions", Short: "Show who decided what, when and why", Args: requireNoArgs,
-		Long: `decisions shows the operators' entries in the audit table, oldest first.
-If it finds no entries, it checks --operation and --tenant for typos, as list does.
-Entries identify a key by its hash. To find the record, run "inspect hash:HASH --scan".
-
-An "intended" entry is stored before each action. If the action writes a record, a second entry
-shows the outcome of that write.
-
-If the audit trail is a file, follow it with "tail -F" instead. Each entry is one line of JSON.`,
-		Example: "  claimonce decisions --audit-table claimonce-audit --since 7d",
-	}
-	scope, since := triage.Scope{}, 24*time.Hour
-	a.addScopeFlags(cmd, &scope)
-	durationVar(cmd.Flags(), &since, "since", "how far to look back, as in 12h or 7d")
-	cmd.RunE = a.withConnection(func(ctx context.Context, _ []string) error {
-		if a.audit == nil {
-			return a.noAuditTableError()
-		}
-		return a.printDecisions(ctx, scope, time.Now().Add(-since))
-	})
-	return cmd
-}
-
-func (a *app) printDecisions(ctx context.Context, scope triage.Scope, since time.Time) error {
-	found := false
-	err := a.audit.EachDecision(ctx, since, func(e audit.Entry) error {
-		if !isAuditEntryInScope(scope, e) {
-			return nil
-		}
-		found = true
-		if a.asJSON {
-			return a.printJSON(e)
-		}
-		_, err := fmt.Fprintln(a.stdout, formatAuditEntry(e))
-		return err
-	})
-	if err != nil || found {
-		return err
-	}
-	a.warnOfScopeTypos(ctx, typoCheckForScope(scope))
-	if !a.asJSON {
-		fmt.Fprintln(a.stdout, "no decisions found")
-	}
-	return nil
-}
-
-// isAuditEntryInScope reports whether e belongs to scope s. Markers for dropped entries are always in scope, because
-// the missing entries could belong to any operation.
-func isAuditEntryInScope(s triage.Scope, e audit.Entry) bool {
-	return e.Event == audit.EventDropped || s.Contains(dedupe.Key{Tenant: e.Tenant, Operation: e.Operation})
-}
-
-// formatAuditEntry formats e as one line. The "worker:" label comes before all free-form fields, because a worker can
-// write anything into them and could otherwise make its entry look like an operator's.
-func formatAuditEntry(e audit.Entry) string {
-	fields := []string{e.Time.UTC().Format(time.DateTime)}
-	switch {
-	case e.Operator == "":
-		fields = append(fields, "worker:")
-	case e.IsUnverified():
-		fields = append(fields, "unverified:")
-	}
-	fields = append(fields, e.Tenant, e.Operation, e.KeyHash, e.Event)
-	if e.Event == audit.EventDropped {
-		fields = append(fields, fmt.Sprintf("%d entries are missing here", e.Dropped))
-	}
-	if e.From != e.To {
-		fields = append(fields, e.From+" → "+e.To)
-	}
-	if e.Operator != "" && e.Outcome == triage.OutcomeIntended {
-		fields = append(fields, triage.OutcomeIntended)
-	}
-	if e.Operator != "" && e.Resolution != "" {
-		fields = append(fields, "step "+e.Step+": "+e.Resolution, e.ProviderID)
-	}
-	fields = append(fields, e.Incidents...)
-	if e.Operator != "" {
-		fields = append(fields, e.Caller, "by "+e.Operator+":", e.Reason)
-	}
-	if e.Error != "" {
-		fields = append(fields, "ERROR "+e.Error)
-	}
-	return sanitizeForTerminal(strings.Join(slices.DeleteFunc(fields, func(f string) bool { return f == "" }), "  "))
 }

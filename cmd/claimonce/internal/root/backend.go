@@ -1,35 +1,25 @@
 package root
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
-	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
-	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	"github.com/aws/aws-sdk-go-v2/service/sts"
-	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
-	"github.com/claimonce/claimonce/internal/aws/ddbinspect"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/pgurl"
 	"github.com/claimonce/claimonce/ops/admin"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/audit/dynamoaudit"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
-	"github.com/claimonce/claimonce/store/postgres"
-	"github.com/claimonce/claimonce/store/postgres/pgaudit"
 )
 
 // A recordStore is the interface through which commands access the records table.
@@ -170,137 +160,10 @@ func callerARN(ctx context.Context, cfg aws.Config) (string, error) {
 	return aws.ToString(out.Arn), nil
 }
 
-func (a *app) createDynamoTables(ctx context.Context, apply bool) ([]tableSetupReport, error) {
-	const timeout = 30 * time.Minute // Adding an index to a large table is slow.
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	plan, err := dynamo.PlanSetup(ctx, a.dynamoDB, a.table)
-	if err != nil {
-		return nil, err
+// storeFlagName returns the name of the flag that selects the store in use.
+func (a *app) storeFlagName() string {
+	if a.postgresURL() != "" {
+		return "--postgres"
 	}
-	if !apply {
-		if previews, err := a.previewDynamoTables(ctx, plan); err != nil || len(previews) > 0 {
-			return previews, err
-		}
-	}
-	r, err := plan.Apply(ctx)
-	reports := []tableSetupReport{
-		{Table: a.table, Created: r.Created, Added: r.Added, Problems: r.Problems, Warnings: r.Warnings},
-	}
-	if err != nil || a.auditTable == "" {
-		return reports, err
-	}
-	ar, err := dynamoaudit.Setup(ctx, a.dynamoDB, a.auditTable)
-	return append(reports, tableSetupReport{
-		Table: a.auditTable, Created: ar.Created, Added: ar.Added, Problems: ar.Problems, Warnings: ar.Warnings,
-	}), err
-}
-
-// previewDynamoTables returns a report for each existing table that createDynamoTables would change.
-func (a *app) previewDynamoTables(ctx context.Context, plan *dynamo.SetupPlan) (reports []tableSetupReport, _ error) {
-	if len(plan.Changes) > 0 {
-		reports = append(reports, tableSetupReport{Table: a.table, WouldAdd: plan.Changes, Warnings: plan.Notes})
-	}
-	if a.auditTable == "" {
-		return reports, nil
-	}
-	// Enabling TTL needs a preview too, because it may have been left off deliberately to keep audit entries forever.
-	out, err := a.dynamoDB.DescribeTimeToLive(ctx, &dynamodb.DescribeTimeToLiveInput{TableName: &a.auditTable})
-	_, absent := errors.AsType[*types.ResourceNotFoundException](err)
-	switch {
-	case absent || ddbinspect.IsUnsupported(err):
-	case err != nil:
-		return nil, fmt.Errorf("reading the TTL of the table %s: %w", a.auditTable, err)
-	case ddbinspect.IsTTLOff(out.TimeToLiveDescription):
-		reports = append(reports, tableSetupReport{Table: a.auditTable, WouldAdd: []string{"TTL on expires_at"}})
-	}
-	return reports, nil
-}
-
-// postgresTimeout matches the timeout that the PostgreSQL store uses for its own queries.
-const postgresTimeout = 10 * time.Second
-
-// postgresURL returns the value of --postgres, falling back to $CLAIMONCE_POSTGRES. The variable is not used as the
-// flag's default, because --help would then print the password in the URL.
-func (a *app) postgresURL() string { return cmp.Or(a.postgresFlag, a.getenv("CLAIMONCE_POSTGRES")) }
-
-// namesDynamoDBTable reports whether a flag or a variable names a DynamoDB table, even if it is the default one.
-func (a *app) namesDynamoDBTable() bool {
-	return slices.Contains(a.storeArgs, "--table") || a.getenv("CLAIMONCE_TABLE") != "" || a.auditTable != ""
-}
-
-// openPostgres creates the connection pool and the table clients. It succeeds even if PostgreSQL is unreachable.
-func (a *app) openPostgres(ctx context.Context) (openedDatabase, error) {
-	cfg, err := pgxpool.ParseConfig(a.postgresURL())
-	switch {
-	case regexp.MustCompile(`://[^/@]*:.*@|password\s*=`).MatchString(a.postgresFlag):
-		return openedDatabase{}, usageErrorf("other users can see a password in --postgres: " +
-			"use PGPASSWORD or CLAIMONCE_POSTGRES")
-	case err != nil, pgurl.HasStrayAt(a.postgresURL()): // Don't print err, because it may contain the password.
-		return openedDatabase{}, usageErrorf(
-			"the PostgreSQL URL is invalid or refers to a file that cannot be read: %s", pgurl.Hint,
-		)
-	case pgurl.HasMisplacedPassword(cfg.ConnConfig.RuntimeParams,
-		cfg.ConnConfig.Host, cfg.ConnConfig.User, cfg.ConnConfig.Database):
-		return openedDatabase{}, usageErrorf("PostgreSQL: %s", pgurl.MisplacedPasswordReason)
-	case a.namesDynamoDBTable():
-		return openedDatabase{}, usageErrorf("both PostgreSQL and a DynamoDB table are set, " +
-			"by flags or CLAIMONCE_ variables: " +
-			"remove one. To choose a PostgreSQL schema, add search_path to the URL")
-	}
-	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, postgresTimeout)
-	if a.postgresDial != nil {
-		cfg.ConnConfig.DialFunc = a.postgresDial
-	}
-	pool, err := openPool(ctx, cfg)
-	if err != nil {
-		return openedDatabase{}, err
-	}
-	a.cleanups = append(a.cleanups, pool.Close)
-	a.table = "claimonce_records"
-	a.auditTable = "claimonce_audit"
-	return openedDatabase{
-		store: postgres.New(pool), audit: pgaudit.New(pool),
-		callerIdentity: func(ctx context.Context) (role string, err error) {
-			ctx, cancel := context.WithTimeout(ctx, postgresTimeout)
-			defer cancel()
-			err = pool.QueryRow(ctx, `SELECT session_user`).Scan(&role)
-			return role, err
-		},
-		createTables: func(ctx context.Context, _ bool) ([]tableSetupReport, error) {
-			return a.createPostgresTables(ctx, pool)
-		},
-		locate: func(context.Context) string {
-			c := cfg.ConnConfig // Include the user and options, because they can also determine the schema.
-			return strings.TrimSpace(fmt.Sprintf("%s@%s:%d/%s %s %s", c.User, c.Host, c.Port, c.Database,
-				c.RuntimeParams["search_path"], c.RuntimeParams["options"]))
-		},
-	}, nil
-}
-
-func (a *app) createPostgresTables(ctx context.Context, pool *pgxpool.Pool) (reports []tableSetupReport, err error) {
-	for _, table := range []struct {
-		name    string
-		migrate func(context.Context, *pgxpool.Pool) ([]string, error)
-		check   func(context.Context) error
-	}{
-		{a.table, postgres.Migrate, a.store.Check},
-		{a.auditTable, pgaudit.Migrate, a.audit.Check},
-	} {
-		added, err := table.migrate(ctx, pool)
-		if err == nil {
-			err = table.check(ctx)
-		}
-		const firstMigration = "001_"
-		created := len(added) > 0 && strings.HasPrefix(added[0], firstMigration)
-		report := tableSetupReport{Table: table.name, Created: created, Added: added}
-		switch {
-		case errors.Is(err, store.ErrMisconfigured):
-			report.Problems = []string{err.Error()}
-		case err != nil:
-			return nil, err
-		}
-		reports = append(reports, report)
-	}
-	return reports, nil
+	return "--table"
 }

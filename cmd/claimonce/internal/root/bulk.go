@@ -261,13 +261,6 @@ func (d *decideCmd) printBulkTable(plan triage.BulkDecision) {
 	fmt.Fprintf(d.stdout, "\n%d to decide, %d to skip\n", len(plan.Records), len(plan.Skipped))
 }
 
-// A bulkDecisionJSON is the --json output for one key of a bulk decision.
-type bulkDecisionJSON struct {
-	ID         string `json:"id"`
-	Action     string `json:"action"` // "planned" in a preview, "decided" afterwards, or "skipped"
-	SkipReason string `json:"skip_reason,omitempty"`
-}
-
 func (a *app) printBulkIfJSON(b triage.BulkDecision, action string) error {
 	if !a.asJSON {
 		return nil

@@ -335,28 +335,3 @@ func (c *compareCmd) compareWithRecords(ctx context.Context) error {
 	}
 	return inconclusiveErr
 }
-
-// timeFlag is a flag that accepts an RFC 3339 time or a date. A date means the start of that day in UTC.
-type timeFlag time.Time
-
-// Set implements pflag.Value.
-func (f *timeFlag) Set(text string) error {
-	for _, layout := range []string{time.DateOnly, time.RFC3339} {
-		if t, err := time.Parse(layout, text); err == nil {
-			*f = timeFlag(t)
-			return nil
-		}
-	}
-	return usageErrorf("%q is not a time; use a format like 2026-06-01 or 2026-06-01T00:00:00+02:00", text)
-}
-
-// Type implements pflag.Value.
-func (f *timeFlag) Type() string { return "time" }
-
-// String implements pflag.Value.
-func (f *timeFlag) String() string {
-	if time.Time(*f).IsZero() {
-		return ""
-	}
-	return time.Time(*f).Format(time.RFC3339)
-}

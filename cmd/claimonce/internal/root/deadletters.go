@@ -69,16 +69,6 @@ func (f *deadLetterFlags) validate() error {
 	return nil
 }
 
-// rejectEmptyFlags keeps an unset shell variable from widening a selection or turning off a safeguard.
-func rejectEmptyFlags(cmd *cobra.Command, names ...string) error {
-	for _, name := range names {
-		if f := cmd.Flag(name); f.Changed && slices.Contains([]string{"", "[]"}, f.Value.String()) {
-			return usageErrorf("--%s is empty", name)
-		}
-	}
-	return nil
-}
-
 // addDeadLetterFlagsAndRun adds the flags that select dead letters to cmd, and sets its run functions to receive the
 // selection, pass it to handle and release what is left.
 func (a *app) addDeadLetterFlagsAndRun(

@@ -260,13 +260,3 @@ func (c *compareCmd) printLegend(w io.Writer, result compare.Comparison) {
 			"To see the operation's history, search the console for its key.\n", c.inspectCommand(first.Key))
 	}
 }
-
-func pluralize(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	if noun == "discrepancy" {
-		return fmt.Sprintf("%d discrepancies", n)
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}

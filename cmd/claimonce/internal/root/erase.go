@@ -38,9 +38,6 @@ erase leaves:
                   and each outbox message's destination, operation and key
   elsewhere       dead letters and queued messages with their bodies, audit entries, logs, backups and earlier exports`
 
-// previewRowsPerBlock bounds the memory of a long preview, because aligning columns requires buffering their rows.
-const previewRowsPerBlock = 1000
-
 // An eraseCmd is one run of the erase command. It keeps no state between runs: a rerun finds what is left to do.
 type eraseCmd struct {
 	*app

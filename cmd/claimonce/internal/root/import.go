@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
@@ -50,13 +49,6 @@ entry. If you imported a key as completed by mistake, use terminate --verified. 
 inspect shows when a retry is safe.
 
 Without --apply or --yes, this is only a preview.`
-
-// defaultImportRate is in keys per second. Each key adds an audit entry to the single DynamoDB partition that holds all
-// operator decisions, so a faster import could cause other operators' writes to be throttled.
-const defaultImportRate = 300
-
-// readsPerWrite is the ratio of the read rate to the write rate.
-const readsPerWrite = 10
 
 // An importCmd is one run of the import command. Work that was done before claimonce was adopted, or whose record was
 // lost in a restore, would run again if its message were redelivered. import prevents that by creating a finished
@@ -155,36 +147,6 @@ func (im *importCmd) readBatches(file string) ([]importBatch, error) {
 	return []importBatch{{keys: keys, asTerminated: im.asTerminated}}, nil
 }
 
-func changedFlagArgs(cmd *cobra.Command, names ...string) (args []string) {
-	for _, name := range names {
-		if flag := cmd.Flag(name); flag != nil && flag.Changed {
-			args = append(args, "--"+name, flag.Value.String())
-		}
-	}
-	return args
-}
-
-var errNoKeys = errors.New("no keys")
-
-// readKeys reads the key list for import or another command that acts on many keys.
-func (a *app) readKeys(file string, s triage.Scope) ([]dedupe.Key, error) {
-	entries, err := a.readKeyList(file, s)
-	switch {
-	case err != nil:
-		return nil, err
-	case len(entries) == 0: // The command that wrote the file may have failed, so don't report success.
-		return nil, usageErrorf("%s has %w; check whether the command that wrote the file failed", file, errNoKeys)
-	case slices.ContainsFunc(entries, func(e keyListEntry) bool { return len(e.Steps) > 0 }):
-		return nil, usageErrorf("%s lists steps, so it is an input for compare --keys; "+
-			"use the output of compare instead", file)
-	}
-	keys := make([]dedupe.Key, len(entries))
-	for i, e := range entries {
-		keys[i] = e.Key
-	}
-	return keys, nil
-}
-
 // importAll previews every batch before it writes any of them.
 func (im *importCmd) importAll(ctx context.Context, batches []importBatch) error {
 	var plans []triage.ImportPlan
@@ -272,13 +234,6 @@ func (im *importCmd) checkScopeForTypos(ctx context.Context, plan triage.ImportP
 	}
 	return exitError{exitNotFound, fmt.Errorf("nothing was imported: %s. Check --operation and --tenant. "+
 		"If your workers use exactly these names, add --skip-name-check", problem)}
-}
-
-func (a *app) batchOptionsWithProgress(
-	total int, label string, rate float64,
-) (_ triage.RateAndProgressOptions, finish func()) {
-	advance, finish := a.startProgress(label, int64(total))
-	return triage.RateAndProgressOptions{PerSecond: rate, Progress: func() { advance(1) }}, finish
 }
 
 // printPreview summarizes the plan. It prints the first new key in full because, if the table is empty, only the
@@ -386,19 +341,4 @@ func (im *importCmd) printImportJSON(result triage.ImportPlan, action string) er
 			return importedKeyJSON{ID: skipped.Key.StoreID(), Action: "unreadable"}
 		}),
 	)
-}
-
-func (a *app) readKeyList(file string, s triage.Scope) (entries []keyListEntry, _ error) {
-	opts := keyListOptions{Operation: s.Operation, Tenant: s.Tenant}
-	err := a.readText(file, maxKeyListBytes, func(r io.Reader) (err error) {
-		entries, err = parseKeyList(r, opts)
-		return err
-	})
-	if errors.Is(err, errTooLarge) {
-		err = fmt.Errorf("%w. If it is, split the list, and run the command for each part", err)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("reading the keys in %s: %w", file, err)
-	}
-	return entries, nil
 }

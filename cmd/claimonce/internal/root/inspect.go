@@ -366,9 +366,6 @@ func sourceArgs(rec store.Record) []string {
 	return []string{"--queue", "QUEUE"}
 }
 
-// kafkaFlagsNote follows a suggested redrive whose messages may have come from either SQS or Kafka.
-const kafkaFlagsNote = "(on Kafka with --brokers, --topic and --dead-letters instead of --queue)"
-
 // isBrokerKnown reports whether rec's reconcile group shows where its message came from. A custom group does not.
 func isBrokerKnown(rec store.Record) bool {
 	group := reconcilegroup.Parse(rec.Recovery.ReconcileGroup)

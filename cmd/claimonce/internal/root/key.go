@@ -13,27 +13,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/shellword"
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/tablescan"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
 )
-
-// This file finds the record that a KEY argument names, and prints keys so that they can be pasted into commands. KEY
-// is an idempotency key, a record's full id (which includes its tenant and operation), or the hash that logs show in
-// place of a key. A hash cannot be reversed, so it is searched for among the records that need attention. With --scan,
-// inspect searches the whole table, and also accepts a downstream key or a provider's id.
-
-func (a *app) addScopeFlags(cmd *cobra.Command, s *triage.Scope) {
-	cmd.Flags().StringVarP(&s.Operation, "operation", "o", a.getenv("CLAIMONCE_OPERATION"),
-		"`name` of the operation (default $CLAIMONCE_OPERATION)")
-	a.addTenantFlag(cmd, &s.Tenant)
-}
-
-func (a *app) addTenantFlag(cmd *cobra.Command, tenant *string) {
-	cmd.Flags().StringVarP(tenant, "tenant", "t", "", "`name` of the tenant, if you use tenants")
-}
 
 // loggedHashPattern matches a key hash on its own, as a log attribute, or as [dedupe.Key.String] prints it in errors.
 var loggedHashPattern = regexp.MustCompile(`(?:^|hash=|#)([0-9a-f]{16}):?$`)
@@ -108,14 +92,6 @@ func (a *app) notFoundError(hint string) error {
 		triage.ErrNotFound, a.storeFlagName(), hint, triage.RestoredStoreWarning)
 }
 
-// storeFlagName returns the name of the flag that selects the store in use.
-func (a *app) storeFlagName() string {
-	if a.postgresURL() != "" {
-		return "--postgres"
-	}
-	return "--table"
-}
-
 func (a *app) scanForID(ctx context.Context, s triage.Scope, id string, rate readRateFlag) (store.Record, error) {
 	opts, finish := a.scanOptionsWithProgress(rate)
 	scan := tablescan.NewOperatorScan(ctx, engine.FromClient(a.client.Dedupe), opts)
@@ -142,83 +118,11 @@ func (a *app) scanForID(ctx context.Context, s triage.Scope, id string, rate rea
 	return store.Record{}, cmp.Or(err, rejectedErrorf("at least %d operations match this id", len(keys)))
 }
 
-// describeKey formats key for use in a sentence.
-func describeKey(key dedupe.Key) string {
-	text := "operation " + shellword.Quote(key.Operation) + ", key " + shellword.Quote(key.ID)
-	if key.Tenant == "" {
-		return text
-	}
-	return "tenant " + shellword.Quote(key.Tenant) + ", " + text
-}
-
-// keyTableCells returns a table's TENANT, OPERATION and KEY cells, quoted so that each can be pasted into a command.
-func keyTableCells(key dedupe.Key) (tenant, operation, id string) {
-	cell := func(text string) string {
-		switch text {
-		case "":
-			return "-"
-		case "-":
-			return `"-"`
-		}
-		return shellword.Quote(text)
-	}
-	return cell(key.Tenant), cell(key.Operation), cell(key.ID)
-}
-
-// commandLine returns a command for the user to paste. It includes the current store flags so that the command reads
-// the same table. It cannot leak a password, because openPostgres rejects passwords in --postgres.
-func (a *app) commandLine(name string, args ...string) string {
-	return shellword.Quote(slices.Concat([]string{"claimonce", name}, args, a.storeArgs)...)
-}
-
-func storeFlagArgs(cmd *cobra.Command) []string {
-	return changedFlagArgs(cmd, "table", "audit-table", "postgres")
-}
-
-func (a *app) inspectCommand(key dedupe.Key) string { return a.commandLine("inspect", keyArgs(key)...) }
-
-// inspectUsage returns a template of the inspect command, to print below a list of operations.
-func (a *app) inspectUsage() string {
-	return a.commandLine("inspect", "KEY", "-o", "OPERATION") + " [-t TENANT]"
-}
-
-// keyArgs returns the arguments that identify a record in a printed command. They always set the operation, so that
-// $CLAIMONCE_OPERATION cannot make a pasted command act on a different record.
-func keyArgs(key dedupe.Key) []string {
-	if canBeMisread(key) {
-		return []string{key.StoreID(), "--operation="}
-	}
-	return append([]string{key.ID}, scopeArgs(key.Operation, key.Tenant)...)
-}
-
-// scopeArgs returns the flags that select an operation and a tenant.
-func scopeArgs(operation, tenant string) []string {
-	if tenant == "" {
-		return []string{"-o", operation}
-	}
-	return []string{"-o", operation, "-t", tenant}
-}
-
-// canBeMisread reports whether a command could mistake the bare key for a flag, a hash, another record's id, or an
-// empty argument.
-func canBeMisread(key dedupe.Key) bool {
-	keys, _ := triage.ParseKeyOrHash(triage.Scope{}, key.ID)
-	return len(keys) > 0 || strings.HasPrefix(key.ID, "hash:") || strings.HasPrefix(key.ID, "-") ||
-		strings.TrimSpace(key.ID) == ""
-}
-
 func requireOneKey(cmd *cobra.Command, args []string) error {
 	if len(args) != 1 || strings.TrimSpace(args[0]) == "" {
 		list := append([]string{"claimonce", "list"}, storeFlagArgs(cmd)...) // app.storeArgs is not set yet.
 		return usageErrorf("specify one operation by its key. To list the operations that need attention: %s",
 			shellword.Quote(list...))
-	}
-	return nil
-}
-
-func requireNoArgs(cmd *cobra.Command, args []string) error {
-	if len(args) > 0 {
-		return usageErrorf("%s takes only flags, but got %q", cmd.CommandPath(), args[0])
 	}
 	return nil
 }

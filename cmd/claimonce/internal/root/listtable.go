@@ -119,11 +119,3 @@ func (a *app) attentionReason(rec store.Record) string {
 	}
 	return sanitizeAndTruncate(cmp.Or(a.client.DescribeWait(rec), reason), width)
 }
-
-// withCompletedSteps appends the completed steps, if any, to the state of an operation that has not completed.
-func withCompletedSteps(state string, rec store.Record) string {
-	if steps := triage.CompletedSteps(rec); steps != "" {
-		return state + " (completed steps: " + steps + ")"
-	}
-	return state
-}

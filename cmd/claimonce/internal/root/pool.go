@@ -1,10 +1,20 @@
 package root
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/claimonce/claimonce/internal/pgurl"
+	"github.com/claimonce/claimonce/store/postgres"
+	"github.com/claimonce/claimonce/store/postgres/pgaudit"
 )
 
 // defaultPoolSize is fixed, because the server cannot tell how many connections a pooler in front of it allows. pgx's
@@ -23,4 +33,65 @@ func openPool(ctx context.Context, cfg *pgxpool.Config) (*pgxpool.Pool, error) {
 func setsPoolSize(url string) bool {
 	cfg, err := pgconn.ParseConfig(url)
 	return err == nil && cfg.RuntimeParams["pool_max_conns"] != ""
+}
+
+// postgresTimeout matches the timeout that the PostgreSQL store uses for its own queries.
+const postgresTimeout = 10 * time.Second
+
+// postgresURL returns the value of --postgres, falling back to $CLAIMONCE_POSTGRES. The variable is not used as the
+// flag's default, because --help would then print the password in the URL.
+func (a *app) postgresURL() string { return cmp.Or(a.postgresFlag, a.getenv("CLAIMONCE_POSTGRES")) }
+
+// namesDynamoDBTable reports whether a flag or a variable names a DynamoDB table, even if it is the default one.
+func (a *app) namesDynamoDBTable() bool {
+	return slices.Contains(a.storeArgs, "--table") || a.getenv("CLAIMONCE_TABLE") != "" || a.auditTable != ""
+}
+
+// openPostgres creates the connection pool and the table clients. It succeeds even if PostgreSQL is unreachable.
+func (a *app) openPostgres(ctx context.Context) (openedDatabase, error) {
+	cfg, err := pgxpool.ParseConfig(a.postgresURL())
+	switch {
+	case regexp.MustCompile(`://[^/@]*:.*@|password\s*=`).MatchString(a.postgresFlag):
+		return openedDatabase{}, usageErrorf("other users can see a password in --postgres: " +
+			"use PGPASSWORD or CLAIMONCE_POSTGRES")
+	case err != nil, pgurl.HasStrayAt(a.postgresURL()): // Don't print err, because it may contain the password.
+		return openedDatabase{}, usageErrorf(
+			"the PostgreSQL URL is invalid or refers to a file that cannot be read: %s", pgurl.Hint,
+		)
+	case pgurl.HasMisplacedPassword(cfg.ConnConfig.RuntimeParams,
+		cfg.ConnConfig.Host, cfg.ConnConfig.User, cfg.ConnConfig.Database):
+		return openedDatabase{}, usageErrorf("PostgreSQL: %s", pgurl.MisplacedPasswordReason)
+	case a.namesDynamoDBTable():
+		return openedDatabase{}, usageErrorf("both PostgreSQL and a DynamoDB table are set, " +
+			"by flags or CLAIMONCE_ variables: " +
+			"remove one. To choose a PostgreSQL schema, add search_path to the URL")
+	}
+	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, postgresTimeout)
+	if a.postgresDial != nil {
+		cfg.ConnConfig.DialFunc = a.postgresDial
+	}
+	pool, err := openPool(ctx, cfg)
+	if err != nil {
+		return openedDatabase{}, err
+	}
+	a.cleanups = append(a.cleanups, pool.Close)
+	a.table = "claimonce_records"
+	a.auditTable = "claimonce_audit"
+	return openedDatabase{
+		store: postgres.New(pool), audit: pgaudit.New(pool),
+		callerIdentity: func(ctx context.Context) (role string, err error) {
+			ctx, cancel := context.WithTimeout(ctx, postgresTimeout)
+			defer cancel()
+			err = pool.QueryRow(ctx, `SELECT session_user`).Scan(&role)
+			return role, err
+		},
+		createTables: func(ctx context.Context, _ bool) ([]tableSetupReport, error) {
+			return a.createPostgresTables(ctx, pool)
+		},
+		locate: func(context.Context) string {
+			c := cfg.ConnConfig // Include the user and options, because they can also determine the schema.
+			return strings.TrimSpace(fmt.Sprintf("%s@%s:%d/%s %s %s", c.User, c.Host, c.Port, c.Database,
+				c.RuntimeParams["search_path"], c.RuntimeParams["options"]))
+		},
+	}, nil
 }

@@ -145,3 +145,10 @@ func (a *app) printScanEstimate(p tablescan.Progress) {
 	}
 	fmt.Fprintln(a.stderr)
 }
+
+func (a *app) batchOptionsWithProgress(
+	total int, label string, rate float64,
+) (_ triage.RateAndProgressOptions, finish func()) {
+	advance, finish := a.startProgress(label, int64(total))
+	return triage.RateAndProgressOptions{PerSecond: rate, Progress: func() { advance(1) }}, finish
+}

@@ -168,9 +168,6 @@ with it. Both are escaped like Go strings. With --json, the body is in base64.
 	return cmd
 }
 
-// valuePlaceholder marks a value in a printed command that the operator must fill in.
-const valuePlaceholder = "…"
-
 func (a *app) printRedrivePlan(r *redriveFlags, batch *redrive.Batch) error {
 	r.options.Named = len(r.Keys)+len(r.MessageIDs) > 0
 	if err := a.printDeadLetters(batch, r.options, a.now()); err != nil {

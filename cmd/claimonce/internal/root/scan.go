@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,30 +14,6 @@ import (
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
 )
-
-// readRateFlag is the --rate flag of the commands that scan the whole table. The zero value selects a rate based on the
-// table's size.
-type readRateFlag float64
-
-func (r *readRateFlag) addFlag(cmd *cobra.Command) {
-	cmd.Flags().Var(r, "rate", "scan at most this `number` of records per second; 0 means no limit (default: 5000, "+
-		"or more for on-demand DynamoDB)")
-}
-
-// Set implements pflag.Value.
-func (r *readRateFlag) Set(text string) error {
-	err := (*numberFlag)(r).Set(text)
-	if err == nil && *r == 0 {
-		*r = readRateFlag(math.Inf(1))
-	}
-	return err
-}
-
-// Type implements pflag.Value.
-func (r *readRateFlag) Type() string { return "number" }
-
-// String implements pflag.Value.
-func (r *readRateFlag) String() string { return (*numberFlag)(r).String() }
 
 // purgeScanFlags holds the scan flags of the purge command, whose rate limit applies to writes rather than reads.
 type purgeScanFlags struct {

@@ -117,3 +117,13 @@ func printColumns(w io.Writer, lines func(line func(cells ...string))) {
 	})
 	_ = t.Flush()
 }
+
+func pluralize(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	if noun == "discrepancy" {
+		return fmt.Sprintf("%d discrepancies", n)
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}

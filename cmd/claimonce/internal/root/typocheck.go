@@ -106,17 +106,6 @@ func (a *app) sampleTableForScopeTypos(ctx context.Context, c scopeTypoCheck, li
 	return fmt.Sprintf("in a sample of %d items, %s", limit, c.describeTypo()), nil
 }
 
-// warnOfScopeTypos checks for a misspelled operation or tenant after a command finds nothing. It only prints a warning,
-// because the sample can miss a rarely used name.
-func (a *app) warnOfScopeTypos(ctx context.Context, c scopeTypoCheck) {
-	switch problem, err := a.sampleTableForScopeTypos(ctx, c, sampleSizeToWarn); {
-	case err != nil:
-		fmt.Fprintln(a.stderr, "warning:", err)
-	case problem != "":
-		fmt.Fprintf(a.stderr, "warning: %s; check the spelling\n", problem)
-	}
-}
-
 // A cappedNameSet is a sorted set that keeps only the first few names, because a table may have millions of tenants.
 type cappedNameSet []string
 

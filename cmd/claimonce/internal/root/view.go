@@ -1,7 +1,6 @@
 package root
 
 import (
-	"encoding/json"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -190,15 +189,9 @@ func stepsToJSON(steps []triage.StepView) (views []stepJSON) {
 	return views
 }
 
-// printJSON writes one line of JSON.
-func (a *app) printJSON(v any) error { return json.NewEncoder(a.stdout).Encode(v) }
-
-// printJSONLines writes one line of JSON per item.
-func printJSONLines[T, V any](a *app, items []T, view func(T) V) error {
-	for _, item := range items {
-		if err := a.printJSON(view(item)); err != nil {
-			return err
-		}
-	}
-	return nil
+// A bulkDecisionJSON is the --json output for one key of a bulk decision.
+type bulkDecisionJSON struct {
+	ID         string `json:"id"`
+	Action     string `json:"action"` // "planned" in a preview, "decided" afterwards, or "skipped"
+	SkipReason string `json:"skip_reason,omitempty"`
 }

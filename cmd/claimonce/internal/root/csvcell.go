@@ -1,0 +1,48 @@
+package root
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+var (
+	plainNumberPattern = regexp.MustCompile(`^[+-]?[0-9]+([.,][0-9]+)*$`)
+	// A formula can also start after a semicolon, because a spreadsheet that uses semicolons as separators starts a new
+	// cell there regardless of our quoting.
+	formulaStartPattern = regexp.MustCompile(`(^|;)([\pZ"]*[-=+@－＝＋＠])`)
+)
+
+// escapeFormula converts text to a single line that a spreadsheet will not evaluate as a formula. This is necessary
+// because keys, labels and results are untrusted input.
+// See https://owasp.org/www-community/attacks/CSV_Injection.
+func escapeFormula(text string) string {
+	first, _ := utf8.DecodeRuneInString(text)
+	if (unicode.IsLetter(first) || unicode.IsDigit(first)) && !strings.Contains(text, ";") {
+		return sanitizeForTerminal(text) // Fast path: the regexps below would make a large export twice as slow.
+	}
+	if plainNumberPattern.MatchString(text) { // A negative amount must stay a number.
+		return text
+	}
+	return formulaStartPattern.ReplaceAllString(sanitizeForTerminal(text), "$1'$2")
+}
+
+// trimFormulaEscape removes the apostrophe that [escapeFormula] puts before a key or tenant. That is unambiguous,
+// because no stored key or tenant begins with a quote.
+func trimFormulaEscape(cell string) string {
+	if text, ok := strings.CutPrefix(cell, "'"); ok && strings.HasPrefix(escapeFormula(text), "'") {
+		return text
+	}
+	return cell
+}
+
+// mayHaveInnerFormulaEscape reports whether [escapeFormula] could have put an apostrophe after a semicolon in cell.
+// That cannot be undone, because the apostrophe may also be part of a key.
+func mayHaveInnerFormulaEscape(cell string) bool {
+	parts := strings.Split(cell, ";'")
+	return slices.ContainsFunc(parts[1:], func(rest string) bool {
+		return strings.HasPrefix(escapeFormula(";"+rest), ";'")
+	})
+}
