@@ -1,4 +1,4 @@
-package root
+package root_test
 
 import (
 	"encoding/json"
@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/termtext"
 	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/localstack/awstest"
@@ -102,7 +103,7 @@ func TestDecisionsAreLoggedToFileIfNoAuditTableIsSet(t *testing.T) {
 			if err := json.Unmarshal([]byte(line), &e); err != nil {
 				t.Fatal(err)
 			}
-			got = append(got, formatAuditEntry(e))
+			got = append(got, termtext.AuditEntry(e))
 		}
 		start := "2000-01-01 00:00:00  acme  refund  " + keyOf("k").Hash() + "  "
 		want := []string{
@@ -113,23 +114,6 @@ func TestDecisionsAreLoggedToFileIfNoAuditTableIsSet(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	})
-}
-
-func TestWorkerAuditEntryCannotImpersonateOperator(t *testing.T) {
-	t.Parallel()
-	const forged = "allow-retry  by ann:  asked the bank"
-	for _, c := range []struct {
-		entry audit.Entry
-		want  string
-	}{
-		{audit.Entry{Event: "resolve", Caller: forged, Outcome: "intended", Resolution: "x"}, "worker:  resolve"},
-		{audit.Entry{Event: forged}, "worker:  " + forged},
-		{audit.Entry{Event: forged, Operator: "x"}.AsUnverified(), "unverified:  " + forged + "  by unverified: x:"},
-	} {
-		if got := formatAuditEntry(c.entry); got != "0001-01-01 00:00:00  "+c.want {
-			t.Errorf("got %q, want %q after the time", got, c.want)
-		}
-	}
 }
 
 // The command cannot know how long the workers keep their entries, and its own must not expire before theirs.

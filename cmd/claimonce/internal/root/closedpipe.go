@@ -7,7 +7,7 @@ import (
 )
 
 // Go kills a program that writes to a closed standard output, as in "claimonce dead-letters | head". The dead letters
-// that it holds would then stay hidden for 15 minutes. So main catches SIGPIPE, and the failed write cancels the
+// that it holds would then stay hidden for 15 minutes. So Main catches SIGPIPE, and the failed write cancels the
 // command instead. The signal itself cannot do that, because a broken network connection raises it too.
 
 // A writerFunc is a function that implements [io.Writer].

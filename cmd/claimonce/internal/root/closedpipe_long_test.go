@@ -1,12 +1,13 @@
 //go:build long
 
-package root
+package root_test
 
 import (
 	"os"
 	"os/exec"
 	"testing"
 
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/root"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
@@ -15,7 +16,7 @@ func TestAClosedPipeDoesNotKillTheProgram(t *testing.T) {
 	const asProgram = "CLAIMONCE_TEST_AS_PROGRAM"
 	if os.Getenv(asProgram) != "" {
 		os.Args = []string{"claimonce", "--help"}
-		Main("")
+		root.Main("")
 	}
 	t.Parallel()
 	r, w, err := os.Pipe()

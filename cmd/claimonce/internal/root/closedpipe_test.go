@@ -1,4 +1,4 @@
-package root
+package root_test
 
 import (
 	"os"
@@ -9,6 +9,10 @@ import (
 	"github.com/claimonce/claimonce/queue/deadletter"
 	"github.com/claimonce/claimonce/store"
 )
+
+type writerFunc func(p []byte) (int, error)
+
+func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 func failingOutput(errno syscall.Errno) writerFunc {
 	return func([]byte) (int, error) { return 0, &os.PathError{Op: "write", Path: "/dev/stdout", Err: errno} }

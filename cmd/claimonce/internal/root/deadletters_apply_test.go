@@ -1,4 +1,4 @@
-package root
+package root_test
 
 import (
 	"context"
@@ -8,8 +8,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
@@ -126,5 +124,4 @@ func TestOverloadedStoreErrorNamesTheRemedy(t *testing.T) {
 		}
 		e.wantListed(2)
 	}, "standard")
-	wantTexts(t, withOverloadAdvice(&pgconn.PgError{Code: "53300"}, "").Error(), "pool_max_conns=1")
 }

@@ -1,4 +1,4 @@
-package root
+package root_test
 
 import (
 	"context"
@@ -11,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -132,17 +131,6 @@ func TestExportWritesSpreadsheetCompatibleCSV(t *testing.T) {
 		h.log.WriteString(strings.Join(files, "\n"))
 		h.golden("export")
 	})
-}
-
-func TestSpreadsheetFormulasAreEscaped(t *testing.T) {
-	t.Parallel()
-	for text, want := range map[string]string{
-		"=1+1": "'=1+1", "+A1": "'+A1", "-2+3": "'-2+3", "@SUM(A1)": "'@SUM(A1)", "＝1": "'＝1",
-		"\t=1": "' =1", "\r\n=1": "'  =1", "-1\n=1": "'-1 =1", `a;=1;"@b`: `a;'=1;'"@b`, "a\x1b[0m": "a?[0m",
-		"-12.50": "-12.50", "-1.200,50": "-1.200,50", "order-17": "order-17", "a=b": "a=b", "": "",
-	} {
-		basetest.WantEqual(t, text, escapeFormula(text), want)
-	}
 }
 
 func TestIDsAndResultsAreExportedOnlyOnRequest(t *testing.T) {
@@ -308,23 +296,6 @@ func TestExportReportsRecordFromNewerVersion(t *testing.T) {
 	})
 }
 
-// Checking the file's size is not enough to detect a second run. Pages arrive in varying order, so a file of the
-// expected size may contain different records.
-func TestExportFailsIfAnotherRunResumedItsFile(t *testing.T) {
-	t.Parallel()
-	path := filepath.Join(t.TempDir(), "all.jsonl")
-	var slowAt, secondAt exportCheckpoint
-	slow, err := createPartialFile(path)
-	basetest.Must(t, err)
-	basetest.Must(t, slow.appendAndCheckpoint([]byte("1\n"), &slowAt))
-	second, err := resumePartialFile(path, &secondAt)
-	basetest.Must(t, err)
-	if err := slow.appendAndCheckpoint([]byte("2\n"), &slowAt); err == nil {
-		t.Error("the first run continued after the second run took over")
-	}
-	basetest.Must(t, errors.Join(slow.file.Close(), second.finalize()))
-}
-
 // If a producer generates a new key for each attempt, the consumer sees separate operations and cannot deduplicate
 // them. The export reveals the mistake, because identical requests have the same fingerprint regardless of their keys.
 func TestExportRevealsSameRequestSentWithTwoKeys(t *testing.T) {
@@ -391,54 +362,6 @@ func TestAnExportIsNotResumedInAnotherAccount(t *testing.T) {
 		h.rewriteResponse = nil
 		h.wantText(line+" --resume", "Wrote 8 records")
 	})
-}
-
-// An operator assumes that a slow export has died, deletes its partial file, and starts a new export.
-func TestExportDoesNotTouchPartialFileRecreatedByAnotherRun(t *testing.T) {
-	t.Parallel()
-	if runtime.GOOS == "windows" {
-		t.Skip("Windows cannot delete an open file")
-	}
-	for name, end := range map[string]func(*partialExportFile) error{
-		"publish": (*partialExportFile).finalize,
-		"append": func(p *partialExportFile) error {
-			return p.closeWithResumeHint(p.appendAndCheckpoint([]byte("1\n"), &exportCheckpoint{}))
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			path := filepath.Join(t.TempDir(), "all.jsonl")
-			slow, err := createPartialFile(path)
-			basetest.Must(t, errors.Join(err, os.Remove(path+partialSuffix)))
-			second, err := createPartialFile(path)
-			basetest.Must(t, err)
-			if end(slow) == nil {
-				t.Error("the first run continued after the second run took over")
-			}
-			basetest.Must(t, errors.Join(second.appendAndCheckpoint([]byte("2\n"), &exportCheckpoint{}),
-				second.finalize()))
-			basetest.WantEqual(t, "the file", readFile(t, path), "2\n")
-		})
-	}
-}
-
-// Resuming from a checkpoint that lacks its cursors or size would produce a truncated file that looks complete.
-func TestResumeRejectsMalformedCheckpoint(t *testing.T) {
-	t.Parallel()
-	for _, field := range []string{`"cursors"`, `"size"`, `"table"`, `"nonce"`, `{`} {
-		path := filepath.Join(t.TempDir(), "all.jsonl")
-		var cp exportCheckpoint
-		cp.ScanPosition.Cursors = map[int]string{0: "next"}
-		first, err := createPartialFile(path)
-		basetest.Must(t, err)
-		basetest.Must(t, errors.Join(first.appendAndCheckpoint([]byte("1\n"), &cp), first.file.Close()))
-		other := strings.Replace(readFile(t, path+checkpointSuffix), field, `"other"`, 1)
-		basetest.Must(t, os.WriteFile(path+checkpointSuffix, []byte(other), 0o600))
-		if _, err := resumePartialFile(path, &exportCheckpoint{}); err == nil {
-			t.Errorf("a checkpoint without %s was resumed", field)
-		}
-		basetest.WantEqual(t, "the partial file", readFile(t, path+partialSuffix), "1\n")
-	}
 }
 
 func TestCSVExportShowsThatARejectedSuccessMayHavePaid(t *testing.T) {

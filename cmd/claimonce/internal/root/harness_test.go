@@ -1,4 +1,4 @@
-package root
+package root_test
 
 import (
 	"bytes"
@@ -26,6 +26,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/cli"
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/root"
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/shellword"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/engine"
@@ -167,20 +169,18 @@ func (h *harness) runArgs(ctx context.Context, args []string) (code int, stdout,
 	if in == nil {
 		in = strings.NewReader(h.input)
 	}
-	a := &app{
-		stdin: in, stdout: &out, stderr: &errs, interactive: h.interactive, kafkaOpts: h.kafka, serveConsole: h.serve,
-		currentUser:   func() string { return "root@here" },
-		getenv:        func(name string) string { return h.env[name] },
-		loadAWSConfig: h.service,
-		postgresDial:  h.postgresDial,
-	}
+	streams := cli.Streams{Stdin: in, Stdout: &out, Stderr: &errs, Interactive: h.interactive}
 	if h.out != nil {
-		a.stdout = h.out
+		streams.Stdout = h.out
 	}
 	if h.errs != nil {
-		a.stderr = h.errs
+		streams.Stderr = h.errs
 	}
-	code = a.run(ctx, args)
+	code = root.Run(ctx, cli.NewSession(streams, cli.Env{
+		Getenv:        func(name string) string { return h.env[name] },
+		CurrentUser:   func() string { return "root@here" },
+		LoadAWSConfig: h.service, KafkaOpts: h.kafka, PostgresDial: h.postgresDial, ServeConsole: h.serve,
+	}), args)
 	h.log.WriteString("$ claimonce " + shellword.Quote(args...) + "\n" + out.String() + errs.String())
 	if code != 0 {
 		h.log.WriteString("exit " + string(rune('0'+code)) + "\n")

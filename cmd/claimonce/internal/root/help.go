@@ -34,6 +34,27 @@ var commonFlags = map[string][]string{
 	"terminate":    {"operation", "tenant", "reason", "verified", "queued", "apply"},
 }
 
+// groupCommands sorts the commands into the sections of the help, which follow an operator's tasks.
+func groupCommands(root *cobra.Command) {
+	for _, g := range []struct {
+		title    string
+		commands []string
+	}{
+		{"Investigate", []string{"console", "list", "inspect", "dead-letters", "decisions", "doctor"}},
+		{"Decide", []string{"resolve", "allow-retry", "terminate"}},
+		{"Handle dead letters", []string{"redrive", "discard"}},
+		{"Reconcile and restore", []string{"export", "compare", "import"}},
+		{"Maintain", []string{"table", "start-group", "purge", "erase", "send"}},
+	} {
+		root.AddGroup(&cobra.Group{ID: g.title, Title: g.title + ":"})
+		for _, cmd := range root.Commands() {
+			if slices.Contains(g.commands, cmd.Name()) {
+				cmd.GroupID = g.title
+			}
+		}
+	}
+}
+
 // printHelp replaces cobra's layout, which puts the long description before the examples and the flags.
 func printHelp(cmd *cobra.Command, _ []string) {
 	w := cmd.OutOrStdout()

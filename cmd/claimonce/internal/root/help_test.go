@@ -1,10 +1,12 @@
-package root
+package root_test
 
 import (
 	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/root"
 )
 
 func TestHelpBeginsWithAnExampleAndTheCommonFlags(t *testing.T) {
@@ -21,7 +23,7 @@ func TestHelpBeginsWithAnExampleAndTheCommonFlags(t *testing.T) {
 			if strings.Count(common, "\n") > 6 {
 				t.Errorf("%s: want at most 6 flags before the description, got:\n%s", name, common)
 			}
-			for _, f := range sortedFlags(cmd.LocalFlags()) {
+			for _, f := range root.SortedFlags(cmd.LocalFlags()) {
 				_, usage, _ := strings.Cut(help, "\nUsage:")
 				wantTexts(t, usage, " --"+f.Name+" ", strings.ReplaceAll(f.Usage, "`", ""))
 			}
@@ -30,6 +32,6 @@ func TestHelpBeginsWithAnExampleAndTheCommonFlags(t *testing.T) {
 				check(sub)
 			}
 		}
-		check(newApp().newRootCmd())
+		check(root.NewCommandTree())
 	})
 }

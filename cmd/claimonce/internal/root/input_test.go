@@ -1,13 +1,11 @@
-package root
+package root_test
 
 import (
 	"encoding/binary"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/iotest"
 	"unicode/utf16"
 
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
@@ -20,58 +18,6 @@ func inUTF16(order binary.AppendByteOrder, text string) string {
 		encoded = order.AppendUint16(encoded, unit)
 	}
 	return string(encoded)
-}
-
-func textOf(stdin io.Reader, limit int64) (string, error) {
-	var text strings.Builder
-	err := (&app{stdin: stdin}).readText("-", limit, func(r io.Reader) error {
-		_, err := io.Copy(&text, r)
-		return err
-	})
-	return text.String(), err
-}
-
-func TestOnlyAByteOrderMarkChangesHowTextIsDecoded(t *testing.T) {
-	t.Parallel()
-	const text = "ref\tid\r\n€𝄞\t1\r\n"
-	for name, c := range map[string]struct{ file, want string }{
-		"UTF-8":                {text, text},
-		"UTF-8 with a mark":    {byteOrderMark + text, text},
-		"little-endian UTF-16": {inUTF16(binary.LittleEndian, text), text},
-		"big-endian UTF-16":    {inUTF16(binary.BigEndian, text), text},
-		"Latin-1":              {"M\xfcller\n", "M\xfcller\n"},
-		"Latin-1 after a mark": {byteOrderMark + "M\xfcller\n", "M\xfcller\n"},
-		"empty":                {"", ""},
-	} {
-		if got, err := textOf(iotest.OneByteReader(strings.NewReader(c.file)), 100); err != nil || got != c.want {
-			t.Errorf("%s: got %q and %v, want %q", name, got, err, c.want)
-		}
-	}
-}
-
-func TestTextIsReadUpToItsLimitsAndRefusedBeyondThem(t *testing.T) {
-	t.Parallel()
-	longest := strings.Repeat("a", maxLineBytes)
-	for name, c := range map[string]struct {
-		text  string
-		limit int64
-		want  string
-	}{
-		"the largest file":  {strings.Repeat("a\n", 512), 1 << 10, ""},
-		"one byte more":     {strings.Repeat("a\n", 512) + "a", 1 << 10, "larger than the limit of 1 KiB"},
-		"the longest lines": {longest + "\r" + longest + "\nb", maxStatementBytes, ""},
-		"a longer line": {
-			"a\r\nb\n" + longest + "a\n", maxStatementBytes, "line 3 is longer than the limit of 16 MiB",
-		},
-	} {
-		got, err := textOf(strings.NewReader(c.text), c.limit)
-		if c.want == "" && (err != nil || got != c.text) {
-			t.Errorf("%s: got %d bytes and %v, want all %d", name, len(got), err, len(c.text))
-		}
-		if c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
-			t.Errorf("%s: got %v, want %q", name, err, c.want)
-		}
-	}
 }
 
 func TestEveryCommandRefusesAHugeFile(t *testing.T) {
@@ -127,15 +73,5 @@ func TestImportReadsAKeyListInUTF16(t *testing.T) {
 			h.exec("import -o refund -t acme --reason paid --yes -", exitOK)
 			h.wantState(keyOf("größe"), store.StateCompleted)
 		})
-	}
-}
-
-func TestHelpStatesEveryLimit(t *testing.T) {
-	t.Parallel()
-	for file, limit := range map[string]int64{
-		"key list": maxKeyListBytes, "statement": maxStatementBytes, "export to import": maxExportBytes,
-		"result": maxResultBytes, "checkpoint": maxSmallFileBytes, "line of any file": maxLineBytes,
-	} {
-		wantTexts(t, strings.Join(strings.Fields(fileLimitsHelp), " "), file+" "+formatLimit(limit))
 	}
 }

@@ -1,4 +1,4 @@
-package root
+package root_test
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/termtext"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/engine"
@@ -233,7 +234,7 @@ func TestStateNamesMatchAcrossDocsCLIAndConsole(t *testing.T) {
 			causes[cause], states[client.StateOf(rec)] = true, true
 			basetest.WantEqual(t, name+" needs attention", cause.NeedsAttention(), row[2] == "yes")
 			h.wantText("inspect "+id, "  "+name+"\n")
-			h.wantText("list --state "+string(client.StateOf(rec)), "  "+withCompletedSteps(name, rec)+"  ")
+			h.wantText("list --state "+string(client.StateOf(rec)), "  "+termtext.WithCompletedSteps(name, rec)+"  ")
 			h.console("", func(b consoletest.BrowserPage) {
 				element := ">" + strings.ToUpper(name[:1]) + name[1:] + "<"
 				b.Get("operation?id=" + url.QueryEscape(id)).WantHTML(element)

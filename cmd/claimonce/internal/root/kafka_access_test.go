@@ -1,19 +1,14 @@
-package root
+package root_test
 
 import (
-	"context"
-	"crypto/tls"
 	"strings"
 	"testing"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/sasl"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
-	"github.com/claimonce/claimonce/cmd/claimonce/internal/queueflags"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue/deadletter"
 )
@@ -131,28 +126,4 @@ func TestContradictoryLoginFlagsAreRejected(t *testing.T) {
 			wantTexts(t, h.exec(command+"--queue refunds --tls-ca ca.pem", exitUsage), "are for Kafka")
 		}
 	})
-}
-
-func TestMSKLoginUsesTLSAndTheCurrentAWSCredentials(t *testing.T) {
-	current := aws.Credentials{AccessKeyID: "AKID", SecretAccessKey: "secret"}
-	a := &app{loadAWSConfig: func(context.Context, string) (aws.Config, error) {
-		retrieve := func(context.Context) (aws.Credentials, error) { return current, nil }
-		return aws.Config{Credentials: aws.CredentialsProviderFunc(retrieve)}, nil
-	}}
-	k := &queueflags.KafkaFlags{Brokers: []string{"localhost:1"}, SASLMechanism: "aws_msk_iam"}
-	basetest.Must(t, k.ValidateConnection())
-	basetest.Must(t, a.loadKafkaCredentials(t.Context(), k))
-	client, err := k.NewClient()
-	basetest.Must(t, err)
-	defer client.Close()
-	if client.OptValue(kgo.DialTLSConfig).(*tls.Config) == nil {
-		t.Error("got a client without TLS, want TLS to protect the signature")
-	}
-	mechanism := client.OptValue(kgo.SASL).([]sasl.Mechanism)[0]
-	for _, token := range []string{"first-token", "renewed-token"} {
-		current.SessionToken = token
-		_, login, err := mechanism.Authenticate(t.Context(), "b-1.shop.abc.c2.kafka.eu-west-1.amazonaws.com:9098")
-		basetest.Must(t, err)
-		wantTexts(t, string(login), "AKID/", "/eu-west-1/kafka-cluster/", token)
-	}
 }

@@ -1,4 +1,4 @@
-package root
+package root_test
 
 import (
 	"context"
@@ -7,12 +7,16 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/cli"
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/keylist"
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/shellword"
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/termtext"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/consumer/consumertest"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
+	"github.com/claimonce/claimonce/internal/csvtable"
 	"github.com/claimonce/claimonce/queue"
 )
 
@@ -35,7 +39,7 @@ func FuzzKeyIsTheSameWhereverItTravels(f *testing.F) {
 		if got := dlqmeta.ParseIdentity(dlqmeta.IdentityOf(key, "").String()).Key(); got != key {
 			t.Errorf("dead letter: got %q, want %q", got.StoreID(), key.StoreID())
 		}
-		for _, want := range keyArgs(key) {
+		for _, want := range cli.KeyArgs(key) {
 			if got := shellword.Unescape(strings.Trim(onTerminal(shellword.Quote(want)), `"`)); got != want {
 				t.Errorf("command: got %q, want %q", got, want)
 			}
@@ -96,11 +100,11 @@ func wantSameKeyFromAllSources(t *testing.T, tenant, id string) dedupe.Key {
 func wantKeyListRoundTrip(t *testing.T, key dedupe.Key) {
 	t.Helper()
 	var text strings.Builder
-	if err := writeKeyList(&text, []dedupe.Key{key}); err != nil {
+	if err := keylist.Write(&text, []dedupe.Key{key}); err != nil {
 		t.Fatal(err)
 	}
 	list := strings.NewReader(onTerminal(text.String()))
-	entries, err := parseKeyList(list, keyListOptions{Operation: key.Operation})
+	entries, err := keylist.Parse(list, keylist.Options{Operation: key.Operation})
 	mayBeRejected := strings.Contains(key.ID, ":refund") || strings.Contains(key.StoreID(), "escaped:") ||
 		looksRounded(key.ID) || looksRounded(key.Tenant)
 	if err != nil && mayBeRejected {
@@ -114,6 +118,10 @@ func wantKeyListRoundTrip(t *testing.T, key dedupe.Key) {
 // onTerminal returns text as it would be written to the operator's terminal.
 func onTerminal(text string) string {
 	var out strings.Builder
-	_, _ = io.WriteString(terminalSafeWriter{&out}, text)
+	_, _ = io.WriteString(termtext.NewSafeWriter(&out), text)
 	return out.String()
+}
+
+func looksRounded(value string) bool {
+	return strings.Contains(value, "E") && csvtable.IsRounded(value)
 }

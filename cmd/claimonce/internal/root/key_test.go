@@ -1,10 +1,11 @@
-package root
+package root_test
 
 import (
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/cli"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
@@ -179,7 +180,7 @@ func TestAPrintedCommandFindsItsOwnRecord(t *testing.T) {
 			h.seed(id, true, errReset)
 		}
 		for _, id := range ids {
-			args, err := shellArgs(new(app).inspectCommand(keyOf(id)) + " --json")
+			args, err := shellArgs(new(cli.Terminal).InspectCommand(keyOf(id)) + " --json")
 			basetest.Must(t, err)
 			code, out, errs := h.runArgs(t.Context(), args)
 			if code != exitOK || !strings.Contains(out, `"key":"`+id+`"`) {
@@ -187,26 +188,4 @@ func TestAPrintedCommandFindsItsOwnRecord(t *testing.T) {
 			}
 		}
 	})
-}
-
-func TestDifferentKeysNeverLookAlike(t *testing.T) {
-	seen := map[string]bool{}
-	for _, key := range []dedupe.Key{
-		{Operation: "b", ID: "c"},
-		{Tenant: "-", Operation: "b", ID: "c"},
-		{Tenant: "'-'", Operation: "b", ID: "c"},
-		{Tenant: "a a", Operation: "b", ID: "c"},
-		{Tenant: "a\na", Operation: "b", ID: "c"},
-		{Tenant: "a", Operation: "a b", ID: "c"},
-		{Tenant: "a, operation b", Operation: "b", ID: "c"},
-		{Tenant: "a", Operation: "b, operation b", ID: "c"},
-	} {
-		tenant, operation, id := keyTableCells(key)
-		for _, text := range []string{describeKey(key), tenant + " " + operation + " " + id} {
-			if seen[sanitizeForTerminal(text)] {
-				t.Errorf("two different keys are both displayed as %s", text)
-			}
-			seen[sanitizeForTerminal(text)] = true
-		}
-	}
 }

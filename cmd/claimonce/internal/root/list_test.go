@@ -1,4 +1,4 @@
-package root
+package root_test
 
 import (
 	"encoding/json"
@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/cli"
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/recordjson"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
@@ -54,7 +56,7 @@ func TestListByState(t *testing.T) {
 			}
 			got := map[string]bool{}
 			for l := range strings.Lines(out) {
-				var v recordJSON
+				var v recordjson.Record
 				if err := json.Unmarshal([]byte(l), &v); err != nil {
 					t.Fatalf("%s: %q: %v", line, l, err)
 				}
@@ -87,7 +89,7 @@ func TestEmptyListNamesTheOperationAndTenantThatLimitedIt(t *testing.T) {
 	withCLI(t, func(t *testing.T, h *harness) {
 		seeJobs := func(flags string) string {
 			return "Failed jobs are dead letters, and are not listed here. To see them:\n" +
-				"  claimonce dead-letters " + flags + "--queue QUEUE\n  " + kafkaFlagsNote
+				"  claimonce dead-letters " + flags + "--queue QUEUE\n  " + cli.KafkaFlagsNote
 		}
 		for _, c := range []struct{ fromEnv, flags, stdout, stderr string }{
 			{stdout: "nothing found", stderr: seeJobs("")},

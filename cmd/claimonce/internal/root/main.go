@@ -7,6 +7,8 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
+
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/cli"
 )
 
 // Main runs the command line of the process, and exits. If version is empty, the version of the module is shown.
@@ -15,9 +17,8 @@ func Main(version string) {
 	ctx, stop := notifyOnInterrupt(ctx)
 	// A closed pipe must not kill the program; see cancelOnWriteError.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
-	a := newApp()
-	a.version = version
-	slog.SetDefault(a.logger()) // Keep the routine logs of stores and sources out of the command's output.
+	a := &app{Session: cli.NewSession(processStreams(), processEnv()), version: version}
+	slog.SetDefault(a.Logger()) // Keep the routine logs of stores and sources out of the command's output.
 	code := a.run(ctx, os.Args[1:])
 	interrupted := stop()
 	stopHangups()

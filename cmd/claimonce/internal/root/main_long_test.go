@@ -1,6 +1,6 @@
 //go:build long
 
-package root
+package root_test
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/root"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/localstack/awstest"
@@ -22,7 +23,7 @@ import (
 func TestAnInterruptedCommandEndsWithTheSignal(t *testing.T) {
 	if os.Getenv("CLAIMONCE_TEST_AS_PROGRAM") != "" {
 		os.Args = strings.Fields("claimonce terminate k -o refund --queued --audit-table audit --reason test --yes")
-		Main("")
+		root.Main("")
 	}
 	// A child inherits an ignored SIGINT, as in a background job, unless its parent handles the signal.
 	_, stop := signal.NotifyContext(t.Context(), os.Interrupt)

@@ -1,4 +1,4 @@
-package root
+package root_test
 
 import (
 	"context"
@@ -15,6 +15,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/root"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 )
 
@@ -137,7 +138,7 @@ func markdownPages(t *testing.T) map[string]string {
 func TestDocumentedCommandsHaveNoUsageErrors(t *testing.T) {
 	basetest.SkipIfShort(t)
 	all := markdownPages(t)
-	for _, cmd := range documentedSubcommands(rootWithoutEnvironment()) {
+	for _, cmd := range documentedSubcommands(root.NewCommandTree()) {
 		all[cmd.CommandPath()+" --help"] = "```\n" + cmd.Example + "\n```\n"
 	}
 	withCLI(t, func(t *testing.T, h *harness) {

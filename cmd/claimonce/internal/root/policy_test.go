@@ -1,4 +1,4 @@
-package root
+package root_test
 
 import (
 	"path/filepath"
@@ -10,6 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/spf13/cobra"
 
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/root"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/internal/testkit/iamtest"
 	"github.com/claimonce/claimonce/localstack/awstest"
@@ -48,13 +49,13 @@ func TestOperatorPolicyMatchesTheCallsOfAllCommands(t *testing.T) {
 
 		var calls []awstest.Call
 		ran := adminCommands
-		root := (&app{getenv: func(string) string { return "" }, currentUser: func() string { return "" }}).newRootCmd()
+		tree := root.NewCommandTree()
 		does := func(line string, want int) {
 			t.Helper()
 			h.server.ResetCalls()
 			h.exec(line, want)
 			calls = append(calls, h.server.Calls()...)
-			cmd, _, err := root.Find(strings.Fields(line))
+			cmd, _, err := tree.Find(strings.Fields(line))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -97,7 +98,7 @@ func TestOperatorPolicyMatchesTheCallsOfAllCommands(t *testing.T) {
 		_, brokers := openTopics(h, "refunds")
 		does("start-group --topic refunds --group shop --at end --yes --brokers "+brokers, 0)
 
-		for _, path := range leafCommands(root) {
+		for _, path := range leafCommands(tree) {
 			if !slices.Contains(ran, path) {
 				t.Errorf("%s was not run, so its calls may be missing from the policy", path)
 			}

@@ -1,11 +1,12 @@
 //go:build integration
 
-package root
+package root_test
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -278,7 +279,7 @@ func TestPostgresExportIsNotResumedOnAnotherTable(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	go func() {
 		defer interrupt()
-		for checkFileNotExists(path+checkpointSuffix) == nil && ctx.Err() == nil {
+		for isMissing(path+checkpointSuffix) && ctx.Err() == nil {
 			time.Sleep(10 * time.Millisecond)
 		}
 	}()
@@ -286,4 +287,9 @@ func TestPostgresExportIsNotResumedOnAnotherTable(t *testing.T) {
 	basetest.WantEqual(t, "exit code", code, exitInterrupted)
 	wantTexts(t, h.exec("export --resume "+path+other, exitUsage), "this one reads")
 	wantTexts(t, h.exec("export --resume "+path, exitRejected), "1001 unreadable")
+}
+
+func isMissing(path string) bool {
+	_, err := os.Lstat(path)
+	return errors.Is(err, os.ErrNotExist)
 }

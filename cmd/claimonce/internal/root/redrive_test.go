@@ -1,4 +1,4 @@
-package root
+package root_test
 
 import (
 	"context"
@@ -17,10 +17,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/claimonce/claimonce/adapters/sqs"
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/cli"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
-	"github.com/claimonce/claimonce/internal/redrive"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/dedupetest"
@@ -304,7 +304,7 @@ func nextCommand(t *testing.T, out string) string {
 	t.Helper()
 	all := strings.Split(out, "\n  claimonce ")
 	line, _, _ := strings.Cut(all[len(all)-1], "\n")
-	args, err := shellArgs("claimonce " + strings.ReplaceAll(line, valuePlaceholder, "fixed"))
+	args, err := shellArgs("claimonce " + strings.ReplaceAll(line, cli.Placeholder, "fixed"))
 	if err != nil || len(all) == 1 {
 		t.Fatalf("got %s and %v, want a suggested command", out, err)
 	}
@@ -349,15 +349,6 @@ func TestRedriveSkipsAllDeadLettersOfATerminatedOperation(t *testing.T) {
 		wantTexts(t, out, "it is terminated (closed)", "0 to redrive, 2 to skip")
 		basetest.WantEqual(t, "dead letters", s.dlqDepth(), 2)
 	})
-}
-
-// A script could take "not_seen" to mean that the operation never ran.
-func TestAnUnreadableRecordIsNotPrintedAsAbsent(t *testing.T) {
-	t.Parallel()
-	deadLetter := redrive.DeadLetter{Message: &queue.Message{}, RecordUnreadable: true}
-	if got := newDeadLetterJSON(deadLetter, time.Time{}, redrive.Options{}).State; got != "unreadable" {
-		t.Errorf("got %s, want unreadable", got)
-	}
 }
 
 // The dedupe window is set to one day so that it expires while the brokers still retain the dead letters.

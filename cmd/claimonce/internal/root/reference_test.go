@@ -1,9 +1,7 @@
-package root
+package root_test
 
 import (
-	"context"
 	"fmt"
-	"io"
 	"maps"
 	"os"
 	"regexp"
@@ -11,9 +9,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/root"
 )
 
 const manual = "../../../../docs/cli.md"
@@ -21,20 +20,11 @@ const manual = "../../../../docs/cli.md"
 // generatedMarker is the marker that separates the page's handwritten introduction from the generated help text.
 const generatedMarker = "<!-- make golden generates the rest from the commands' help. -->\n"
 
-func rootWithoutEnvironment() *cobra.Command {
-	a := &app{
-		stdin: strings.NewReader(""), stdout: io.Discard, stderr: io.Discard,
-		getenv: func(string) string { return "" }, currentUser: func() string { return "" },
-		loadAWSConfig: func(context.Context, string) (aws.Config, error) { return aws.Config{}, nil },
-	}
-	return a.newRootCmd()
-}
-
 // docs/cli.md must match the output of --help.
 func TestManualMatchesHelpOutput(t *testing.T) {
 	page := readFile(t, manual)
 	intro, _, _ := strings.Cut(page, generatedMarker)
-	want := intro + generatedMarker + renderReference(rootWithoutEnvironment())
+	want := intro + generatedMarker + renderReference(root.NewCommandTree())
 	if *rewrite {
 		if err := os.WriteFile(manual, []byte(want), 0o600); err != nil {
 			t.Fatal(err)
@@ -47,14 +37,14 @@ func TestManualMatchesHelpOutput(t *testing.T) {
 // A flag's name can mean different things in different commands, and the page must not give one the other's meaning.
 func TestManualSharesOnlyIdenticalHelp(t *testing.T) {
 	t.Parallel()
-	root := &cobra.Command{Use: "claimonce"}
+	tree := &cobra.Command{Use: "claimonce"}
 	for name, usage := range map[string]string{"a": "per second", "b": "per second", "c": "per minute"} {
 		cmd := &cobra.Command{Use: name, Run: func(*cobra.Command, []string) {}}
 		cmd.Long = "Only " + name + ".\n\nBe careful. It pays."
 		cmd.Flags().Int("rate", 0, usage)
-		root.AddCommand(cmd)
+		tree.AddCommand(cmd)
 	}
-	page := renderReference(root)
+	page := renderReference(tree)
 	for text, want := range map[string]int{
 		"per second": 1, "per minute": 1, "`--rate`": 2,
 		"Only a.": 1, "Be careful.": 3, "It pays.": 1, "(#claimonce-a)": 2,
@@ -73,17 +63,17 @@ type reference struct {
 	explainedBy map[string]*cobra.Command // the first command whose description has a given paragraph
 }
 
-func renderReference(root *cobra.Command) string {
-	commands := documentedSubcommands(root)
+func renderReference(tree *cobra.Command) string {
+	commands := documentedSubcommands(tree)
 	r := &reference{sharedFlags: findSharedFlags(commands), explainedBy: map[string]*cobra.Command{}}
 	fmt.Fprintf(r, "\n## All commands\n\n%s\n\n```\n%s```\n",
-		fenceTables(root.Long), formatFlags(sortedFlags(root.PersistentFlags())))
+		fenceTables(tree.Long), root.FormatFlags(root.SortedFlags(tree.PersistentFlags())))
 	var shared []*pflag.Flag
 	for _, name := range slices.Sorted(maps.Keys(r.sharedFlags)) {
 		shared = append(shared, r.sharedFlags[name])
 	}
 	fmt.Fprintf(r, "\n## Shared flags\n\nEach command names the ones that it takes.\n\n```\n%s```\n",
-		formatFlags(shared))
+		root.FormatFlags(shared))
 	for _, cmd := range commands {
 		fmt.Fprintf(r, "\n## %s\n\n%s.\n\n```\n%s\n```\n", cmd.CommandPath(), cmd.Short, firstExample(cmd))
 		r.writeUsage(cmd)
@@ -111,7 +101,7 @@ func documentedSubcommands(parent *cobra.Command) (commands []*cobra.Command) {
 func findSharedFlags(commands []*cobra.Command) map[string]*pflag.Flag {
 	shared, uses := map[string]*pflag.Flag{}, map[string]int{}
 	for _, cmd := range commands {
-		for _, f := range sortedFlags(cmd.LocalFlags()) {
+		for _, f := range root.SortedFlags(cmd.LocalFlags()) {
 			uses[helpLine(f)]++
 			toBeat := 1
 			if other := shared[f.Name]; other != nil {
@@ -125,19 +115,19 @@ func findSharedFlags(commands []*cobra.Command) map[string]*pflag.Flag {
 	return shared
 }
 
-func helpLine(f *pflag.Flag) string { return formatFlags([]*pflag.Flag{f}) }
+func helpLine(f *pflag.Flag) string { return root.FormatFlags([]*pflag.Flag{f}) }
 
 func (r *reference) writeUsage(cmd *cobra.Command) {
 	var own []*pflag.Flag
 	var names []string
-	for _, f := range sortedFlags(cmd.LocalFlags()) {
+	for _, f := range root.SortedFlags(cmd.LocalFlags()) {
 		if shared := r.sharedFlags[f.Name]; shared != nil && helpLine(shared) == helpLine(f) {
 			names = append(names, "`--"+f.Name+"`")
 		} else {
 			own = append(own, f)
 		}
 	}
-	fmt.Fprintf(r, "\n```\n%s\n```\n", strings.TrimSpace(formatUsage(cmd)+"\n\n"+formatFlags(own)))
+	fmt.Fprintf(r, "\n```\n%s\n```\n", strings.TrimSpace(root.FormatUsage(cmd)+"\n\n"+root.FormatFlags(own)))
 	if names != nil {
 		fmt.Fprintf(r, "\n[Shared flags](#shared-flags): %s.\n", strings.Join(names, ", "))
 	}

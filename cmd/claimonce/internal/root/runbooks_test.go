@@ -1,4 +1,4 @@
-package root
+package root_test
 
 import (
 	"cmp"

@@ -1,6 +1,6 @@
 //go:build long
 
-package root
+package root_test
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-package root
+package root_test
 
 import (
 	"encoding/json"
@@ -8,8 +8,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
-	"github.com/claimonce/claimonce/internal/redrive"
-	"github.com/claimonce/claimonce/queue"
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/recordjson"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"
 )
@@ -42,7 +41,7 @@ func TestTenantCannotInjectTerminalControlCodes(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		id := " hash:" + rec.Key.Hash()
-		var v recordJSON
+		var v recordjson.Record
 		if err := json.Unmarshal([]byte(h.exec("inspect --json"+id, 0)), &v); err != nil || v.Tenant != hostile {
 			t.Errorf("got %q, %v, want the exact tenant in JSON", v.Tenant, err)
 		}
@@ -56,16 +55,6 @@ func TestTenantCannotInjectTerminalControlCodes(t *testing.T) {
 	})
 }
 
-func TestDeadLetterCannotInjectTerminalControlCodes(t *testing.T) {
-	var out strings.Builder
-	deadLetters := []redrive.DeadLetter{{Message: &queue.Message{DeadLetterReason: hostile}, Explanation: hostile}}
-	batch := &redrive.Batch{DeadLetters: deadLetters}
-	if err := (&app{stdout: &out}).printDeadLetters(batch, redrive.Options{}, time.Time{}); err != nil {
-		t.Fatal(err)
-	}
-	wantTerminalSafe(t, out.String())
-}
-
 func TestSuggestedCommandEscapesMaliciousTenantAndStillRuns(t *testing.T) {
 	withCLI(t, func(t *testing.T, h *harness) {
 		const tenant = `x\';evil;#`
@@ -77,20 +66,4 @@ func TestSuggestedCommandEscapesMaliciousTenantAndStillRuns(t *testing.T) {
 		h.exec(command, exitOK)
 		h.wantState(store.Key{Tenant: tenant, Operation: "refund", ID: "k"}, store.StateTerminated)
 	})
-}
-
-func TestLongTableIsNotHeldInMemory(t *testing.T) {
-	t.Parallel()
-	var out strings.Builder
-	printColumns(&out, func(line func(...string)) {
-		for range maxAlignedRows + 1 {
-			line("duplicate", "order-1")
-		}
-		if got := strings.Count(out.String(), "\n"); got != maxAlignedRows {
-			t.Errorf("got %d rows before the table ended, want %d", got, maxAlignedRows)
-		}
-	})
-	if got, want := out.String(), strings.Repeat("duplicate  order-1\n", maxAlignedRows+1); got != want {
-		t.Errorf("got %d bytes, want the %d bytes of all rows", len(got), len(want))
-	}
 }

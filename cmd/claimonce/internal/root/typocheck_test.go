@@ -1,4 +1,4 @@
-package root
+package root_test
 
 import (
 	"fmt"
@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/claimonce/claimonce/cmd/claimonce/internal/typocheck"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/triage"
@@ -111,18 +112,18 @@ func TestCommandsWithNoResultsWarnAboutMisspelledNames(t *testing.T) {
 
 func TestTypoCheckReadsABoundedSample(t *testing.T) {
 	withCLI(t, func(t *testing.T, h *harness) {
-		a := &app{client: triage.Client{Dedupe: h.dedupeClient(dedupe.Config{})}}
+		client := h.dedupeClient(dedupe.Config{})
 		for i := range 30 {
-			seedResult(h, a.client.Dedupe, dedupe.Key{Tenant: fmt.Sprint("shop", i), Operation: "refund", ID: "a"}, 1)
+			seedResult(h, client, dedupe.Key{Tenant: fmt.Sprint("shop", i), Operation: "refund", ID: "a"}, 1)
 		}
 		h.server.ResetCalls()
-		problem, err := a.sampleTableForScopeTypos(t.Context(), typoCheckForScope(triage.Scope{Operation: "refund"}),
+		problem, err := typocheck.Sample(t.Context(), client, typocheck.ForScope(triage.Scope{Operation: "refund"}),
 			25)
 		basetest.Must(t, err)
 		basetest.WantEqual(t, "problem reported for a common name", problem, "")
 		basetest.WantEqual(t, "calls for a common name", len(h.server.Calls()), 1)
 
-		problem, err = a.sampleTableForScopeTypos(t.Context(), typoCheckForScope(triage.Scope{Tenant: "acme"}), 25)
+		problem, err = typocheck.Sample(t.Context(), client, typocheck.ForScope(triage.Scope{Tenant: "acme"}), 25)
 		basetest.Must(t, err)
 		wantTexts(t, problem, "in a sample of 25 items", "and more")
 		basetest.WantEqual(t, "names shown", strings.Count(problem, "shop"), maxNamesShown)
