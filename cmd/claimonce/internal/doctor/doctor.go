@@ -227,6 +227,6 @@ func rootCauseOf(problem string, err error) string {
 	return ""
 }
 
-func (c *checker) hasFinding(text string) bool {
-	return slices.ContainsFunc(c.Findings, func(f Finding) bool { return strings.HasSuffix(f.Problem, text) })
+func (r Report) hasFinding(text string) bool {
+	return slices.ContainsFunc(r.Findings, func(f Finding) bool { return strings.HasSuffix(f.Problem, text) })
 }
