@@ -13,14 +13,17 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// terraformModulePath returns the relative path to the Terraform module. The calling test must be two or three
-// directories below the repository root.
+// terraformModulePath searches upward from the calling test's directory, because the callers are at different depths.
 func terraformModulePath() string {
-	const path = "../../ops/deploy/terraform"
-	if _, err := os.Stat(path); err == nil {
-		return path
+	const maxDepth = 4
+	path := "ops/deploy/terraform"
+	for range maxDepth {
+		path = "../" + path
+		if _, err := os.Stat(path); err == nil {
+			break
+		}
 	}
-	return "../" + path
+	return path
 }
 
 // ReadTerraformJSON decodes one of the JSON files from which the Terraform module reads its settings.

@@ -115,7 +115,7 @@ func TestContradictoryLoginFlagsAreRejected(t *testing.T) {
 				"--tls-key ann.key":                            "needs both",
 				"--tls-cert none --tls-key none":               "--tls-cert and --tls-key: open none",
 				"--tls-ca none":                                "--tls-ca: open none",
-				"--tls-ca go.mod":                              "no PEM certificate",
+				"--tls-ca main.go":                             "no PEM certificate",
 				"--sasl-mechanism GSSAPI":                      "or AWS_MSK_IAM",
 				"--sasl-mechanism PLAIN":                       "needs --sasl-user",
 				"--sasl-mechanism AWS_MSK_IAM --sasl-user ann": "omit --sasl-user",
