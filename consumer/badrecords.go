@@ -9,8 +9,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/broker/retrypolicy"
-	"github.com/claimonce/claimonce/internal/optionaltime"
 	"github.com/claimonce/claimonce/internal/payloadhash"
+	"github.com/claimonce/claimonce/internal/std/optionaltime"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/queue/deadletter"
 )

@@ -6,8 +6,8 @@ import (
 
 	"github.com/claimonce/claimonce/internal/broker/backlogcheck"
 	"github.com/claimonce/claimonce/internal/engine"
-	"github.com/claimonce/claimonce/internal/optionaltime"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/std/optionaltime"
 	"github.com/claimonce/claimonce/store"
 )
 

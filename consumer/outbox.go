@@ -7,9 +7,9 @@ import (
 
 	"github.com/claimonce/claimonce/consumer/internal/worker"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/backoff"
-	"github.com/claimonce/claimonce/internal/detachedctx"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/std/backoff"
+	"github.com/claimonce/claimonce/internal/std/detachedctx"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/configcheck"
+	"github.com/claimonce/claimonce/internal/std/configcheck"
 	"github.com/claimonce/claimonce/queue"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
-	"github.com/claimonce/claimonce/internal/optionaltime"
+	"github.com/claimonce/claimonce/internal/std/optionaltime"
 	"github.com/claimonce/claimonce/queue"
 )
 

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/claimonce/claimonce/consumer"
-	"github.com/claimonce/claimonce/internal/configcheck"
+	"github.com/claimonce/claimonce/internal/std/configcheck"
 )
 
 // Config holds the settings of [New].

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/safecall"
 	"github.com/claimonce/claimonce/internal/sentinel"
+	"github.com/claimonce/claimonce/internal/std/safecall"
 )
 
 // An InProgressError reports that another attempt is running. It matches dedupe.ErrInProgress.

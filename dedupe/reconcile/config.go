@@ -5,8 +5,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/configcheck"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/std/configcheck"
 )
 
 // NeverScan is a value for [Config].ScanInterval that disables the table scan, for example in tests. Without the scan,

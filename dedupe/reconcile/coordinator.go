@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/std/backoff"
 	"github.com/claimonce/claimonce/store"
 )
 

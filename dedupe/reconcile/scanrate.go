@@ -6,8 +6,8 @@ import (
 	"math"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/backoff"
 	"github.com/claimonce/claimonce/internal/httpretryguard"
+	"github.com/claimonce/claimonce/internal/std/backoff"
 	"github.com/claimonce/claimonce/internal/tablescan"
 )
 

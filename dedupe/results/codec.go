@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/safecall"
+	"github.com/claimonce/claimonce/internal/std/safecall"
 	"github.com/claimonce/claimonce/store"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/std/backoff"
 )
 
 // MaxConcurrentKeys is how many keys, or their dead letters, are handled concurrently. Each makes its own requests to

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
-	"github.com/claimonce/claimonce/internal/backoff"
-	"github.com/claimonce/claimonce/internal/detachedctx"
-	"github.com/claimonce/claimonce/internal/optionaltime"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/sentinel"
+	"github.com/claimonce/claimonce/internal/std/backoff"
+	"github.com/claimonce/claimonce/internal/std/detachedctx"
+	"github.com/claimonce/claimonce/internal/std/optionaltime"
 )
 
 // A claim on a key is valid until its lease expires, after which other workers presume the owner dead. This file renews

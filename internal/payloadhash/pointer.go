@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/claimonce/claimonce/internal/jsondecode"
+	"github.com/claimonce/claimonce/internal/std/jsondecode"
 )
 
 // Two settings use JSON Pointers to specify which parts of a body matter when requests are compared. Select picks the

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/claimonce/claimonce/internal/bulkcall"
-	"github.com/claimonce/claimonce/internal/detachedctx"
+	"github.com/claimonce/claimonce/internal/std/detachedctx"
 )
 
 // An Action is a redrive or a discard. It is split into stages so that the slow ones can overlap even if the

@@ -3,7 +3,7 @@ package rules
 import (
 	"time"
 
-	"github.com/claimonce/claimonce/internal/optionaltime"
+	"github.com/claimonce/claimonce/internal/std/optionaltime"
 	"github.com/claimonce/claimonce/store"
 )
 

@@ -7,7 +7,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/claimonce/claimonce/internal/configcheck"
+	"github.com/claimonce/claimonce/internal/std/configcheck"
 	"github.com/claimonce/claimonce/localstack/internal/queueattrs"
 )
 

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/backoff"
-	"github.com/claimonce/claimonce/internal/configcheck"
-	"github.com/claimonce/claimonce/internal/safecall"
+	"github.com/claimonce/claimonce/internal/std/backoff"
+	"github.com/claimonce/claimonce/internal/std/configcheck"
+	"github.com/claimonce/claimonce/internal/std/safecall"
 )
 
 // A Trail is an audit log. It turns transitions, such as the claim or the completion of an operation, into entries, and

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/optionaltime"
+	"github.com/claimonce/claimonce/internal/std/optionaltime"
 )
 
 // This file handles the boundaries of the period that a statement covers. A provider can take up to MaxLatency to post

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/optionaltime"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/std/optionaltime"
 	"github.com/claimonce/claimonce/store"
 )
 

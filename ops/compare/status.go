@@ -9,7 +9,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/claimonce/claimonce/internal/csvtable"
+	"github.com/claimonce/claimonce/internal/std/csvtable"
 )
 
 // This file derives the status of a statement's row from its cells, according to [StatementColumns.Statuses].

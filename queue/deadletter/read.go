@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/claimonce/claimonce/internal/jsondecode"
+	"github.com/claimonce/claimonce/internal/std/jsondecode"
 	"github.com/claimonce/claimonce/queue"
 )
 

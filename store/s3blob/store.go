@@ -17,8 +17,8 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe/results"
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
-	"github.com/claimonce/claimonce/internal/configcheck"
 	"github.com/claimonce/claimonce/internal/idleconn"
+	"github.com/claimonce/claimonce/internal/std/configcheck"
 	"github.com/claimonce/claimonce/store"
 )
 

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/std/backoff"
 )
 
 // A kafkaProxy forwards connections to Kafka and closes them at random. Half of the time, it first drops the broker's

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/std/backoff"
 	"github.com/claimonce/claimonce/internal/testkit/subprocess"
 )
 

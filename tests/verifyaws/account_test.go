@@ -21,7 +21,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/std/backoff"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 )

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/backoff"
-	"github.com/claimonce/claimonce/internal/configcheck"
+	"github.com/claimonce/claimonce/internal/std/backoff"
+	"github.com/claimonce/claimonce/internal/std/configcheck"
 )
 
 // A Transport retries requests that have an Idempotency-Key or X-Idempotency-Key header. The zero value is ready for

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/optionaltime"
+	"github.com/claimonce/claimonce/internal/std/optionaltime"
 )
 
 // A worker cannot distinguish an outage from a local problem, such as a broken network route or an outdated API key. On

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/optionaltime"
+	"github.com/claimonce/claimonce/internal/std/optionaltime"
 )
 
 // A harness simulates the worker and the clock. It calls ProcessDueTimers only at the time that NextWakeTime returns,

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/detachedctx"
 	"github.com/claimonce/claimonce/internal/sentinel"
+	"github.com/claimonce/claimonce/internal/std/detachedctx"
 	"github.com/claimonce/claimonce/queue"
 )
 

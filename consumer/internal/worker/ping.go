@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/backoff"
-	"github.com/claimonce/claimonce/internal/safecall"
+	"github.com/claimonce/claimonce/internal/std/backoff"
+	"github.com/claimonce/claimonce/internal/std/safecall"
 )
 
 // SuspectStoreOutage makes the worker ping the store. A running task calls it when it has to keep retrying a write.

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/consumer/internal/worker"
-	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/std/backoff"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
 )

@@ -7,7 +7,7 @@ package backlogcheck
 import (
 	"context"
 
-	"github.com/claimonce/claimonce/internal/safecall"
+	"github.com/claimonce/claimonce/internal/std/safecall"
 	"github.com/claimonce/claimonce/queue"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/claimonce/claimonce/internal/broker/attrtext"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
-	"github.com/claimonce/claimonce/internal/configcheck"
+	"github.com/claimonce/claimonce/internal/std/configcheck"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/std/backoff"
 )
 
 // These errors mean that the request had no effect. Any other error from a [Client] leaves the outcome unknown.

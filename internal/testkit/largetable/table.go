@@ -16,7 +16,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/std/backoff"
 )
 
 const (

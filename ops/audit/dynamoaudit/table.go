@@ -20,8 +20,8 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/aws/awsclient"
 	"github.com/claimonce/claimonce/internal/aws/ddbinspect"
-	"github.com/claimonce/claimonce/internal/backoff"
-	"github.com/claimonce/claimonce/internal/configcheck"
+	"github.com/claimonce/claimonce/internal/std/backoff"
+	"github.com/claimonce/claimonce/internal/std/configcheck"
 	"github.com/claimonce/claimonce/ops/audit"
 )
 

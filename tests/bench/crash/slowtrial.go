@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/std/backoff"
 	"github.com/claimonce/claimonce/tests/bench/task"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/adapters/memqueue"
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/std/backoff"
 	"github.com/claimonce/claimonce/store/postgres"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/std/backoff"
 )
 
 // A Contender is a deduplication approach to be measured, such as claimonce or an inbox table.

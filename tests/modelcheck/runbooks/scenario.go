@@ -1,6 +1,6 @@
 package runbooks
 
-import "github.com/claimonce/claimonce/internal/enum"
+import "github.com/claimonce/claimonce/internal/std/enum"
 
 // A Scenario describes one consumer and the bounds of the model checker's search. The search tries every order of
 // deliveries, faults and operators' commands on one key, and looks for a double payment or a false status.

@@ -15,8 +15,8 @@ import (
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/recordjson"
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/shellword"
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/termtext"
-	"github.com/claimonce/claimonce/internal/csvtable"
 	"github.com/claimonce/claimonce/internal/sentinel"
+	"github.com/claimonce/claimonce/internal/std/csvtable"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/ops/compare"
 )

@@ -12,8 +12,8 @@ import (
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/cmdflag"
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/exit"
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/queueflags"
-	"github.com/claimonce/claimonce/internal/backoff"
 	"github.com/claimonce/claimonce/internal/redrive"
+	"github.com/claimonce/claimonce/internal/std/backoff"
 )
 
 // This file reports dead letters that are included in the queue's message count but that a command could not read.

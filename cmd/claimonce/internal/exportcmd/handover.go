@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/termtext"
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/textfile"
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/optionaltime"
+	"github.com/claimonce/claimonce/internal/std/optionaltime"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
 )

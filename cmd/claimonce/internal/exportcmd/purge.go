@@ -11,8 +11,8 @@ import (
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/cli"
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/cmdflag"
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/shellword"
-	"github.com/claimonce/claimonce/internal/backoff"
 	"github.com/claimonce/claimonce/internal/engine"
+	"github.com/claimonce/claimonce/internal/std/backoff"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
 )

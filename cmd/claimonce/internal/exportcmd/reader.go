@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/claimonce/claimonce/cmd/claimonce/internal/textfile"
-	"github.com/claimonce/claimonce/internal/jsondecode"
+	"github.com/claimonce/claimonce/internal/std/jsondecode"
 )
 
 // This file parses a JSON Lines export, which an operator may have edited.

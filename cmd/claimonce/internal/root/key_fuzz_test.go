@@ -16,7 +16,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/outbox"
 	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
-	"github.com/claimonce/claimonce/internal/csvtable"
+	"github.com/claimonce/claimonce/internal/std/csvtable"
 	"github.com/claimonce/claimonce/queue"
 )
 

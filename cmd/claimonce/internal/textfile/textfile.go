@@ -12,7 +12,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
-	"github.com/claimonce/claimonce/internal/csvtable"
+	"github.com/claimonce/claimonce/internal/std/csvtable"
 )
 
 // These limits stop a wrong file, such as a disk image, before it exhausts memory.

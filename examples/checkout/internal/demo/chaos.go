@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/adapters/idemhttp/retryhttp"
-	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/std/backoff"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/dynamo"

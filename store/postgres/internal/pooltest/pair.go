@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/std/backoff"
 	"github.com/claimonce/claimonce/internal/testkit/pgtest"
 )
 

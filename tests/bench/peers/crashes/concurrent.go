@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/backoff"
+	"github.com/claimonce/claimonce/internal/std/backoff"
 )
 
 // A namedTrial is a trial that is ready to run. Its name appears in progress messages and errors.

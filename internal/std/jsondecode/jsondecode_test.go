@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/jsondecode"
+	"github.com/claimonce/claimonce/internal/std/jsondecode"
 )
 
 func TestErrorsDescribeProblemWithoutQuotingBody(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/inheritedlog"
+	"github.com/claimonce/claimonce/internal/std/inheritedlog"
 )
 
 func TestDefaultLoggerIsUsedUntilFirstSetTarget(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"github.com/claimonce/claimonce/internal/csvtable"
+	"github.com/claimonce/claimonce/internal/std/csvtable"
 )
 
 func read(r io.Reader) (string, error) {

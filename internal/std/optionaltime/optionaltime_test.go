@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/internal/optionaltime"
+	"github.com/claimonce/claimonce/internal/std/optionaltime"
 )
 
 func TestLatestIgnoresTimesThatAreNotSet(t *testing.T) {
