@@ -161,6 +161,7 @@ test('proposals', async (t) => {
     await see(lee, '1 done, 1 proposed', 'mixed-report');
   });
 
+  // The drill's bank did pay order-17, so these two operators are wrong, and the drill reports a second payment.
   await t.test('withdrawing a proposal that was just approved says that the payment is going ahead', async () => {
     await link(kim, 'Overview').click();
     await link(kim, 'order-17').click();
