@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strconv"
 	"time"
@@ -33,8 +34,8 @@ type Job[T any] struct {
 
 	// Operation selects the handler if the worker has routes. A worker dead-letters a job for another operation.
 	Operation string
-	// Tenant keeps one customer's keys apart from another's. The worker must read it with
-	// consumer.TenantAttribute("Tenant").
+	// Tenant keeps one customer's keys apart from another's. It is sent as the Tenant attribute; see
+	// docs/keys.md#tenants for how a worker reads it.
 	Tenant string
 	// Group makes jobs run in the order in which they were enqueued. It is the message group on a FIFO queue, and the
 	// record key on Kafka. A standard SQS queue keeps no order.
@@ -120,13 +121,23 @@ func (j Job[T]) message(to string, now time.Time) (store.OutboxMessage, error) {
 	if err != nil {
 		return store.OutboxMessage{}, fmt.Errorf("encode the Body: %w", err)
 	}
-	if string(body) == "null" { // The handler would succeed with a zero value, and use up the key.
+	switch { // In both cases, the handler would succeed with a zero value, and use up the key.
+	case string(body) == "null":
 		return store.OutboxMessage{}, errors.New("the Body is nil; for a job without arguments, use struct{}")
+	case string(body) == "{}" && hasOnlyUnexportedFields(j.Body):
+		return store.OutboxMessage{}, errors.New("the Body has no exported field, so JSON would drop its content; " +
+			"begin its field names with a capital letter")
 	}
 	return store.OutboxMessage{
 		To: to, Operation: j.Operation, Key: j.Key, Group: j.Group, Body: body,
 		CreatedAt: optionaltime.Earliest(j.CreatedAt, now),
 	}, nil
+}
+
+func hasOnlyUnexportedFields(body any) bool {
+	v := reflect.Indirect(reflect.ValueOf(body))
+	return v.Kind() == reflect.Struct && !v.IsZero() &&
+		!slices.ContainsFunc(reflect.VisibleFields(v.Type()), reflect.StructField.IsExported)
 }
 
 func validate(sender store.Sender, batch store.OutboxBatch) error {

@@ -48,6 +48,7 @@ func TestInvalidJobStopsTheWholeCall(t *testing.T) {
 		"operation":    {producer.Job[any]{Key: "b", Body: 1, Operation: " a"}, dedupe.ErrMalformedKey, "operation"},
 		"reused key":   {producer.Job[any]{Key: "a", Body: 2}, dedupe.ErrKeyReuse, "job 1 has the same key"},
 		"nil body":     {producer.Job[any]{Key: "b"}, nil, "use struct{}"},
+		"hidden body":  {producer.Job[any]{Key: "b", Body: &struct{ id int }{1}}, nil, "no exported field"},
 		"invalid body": {producer.Job[any]{Key: "b", Body: func() {}}, nil, "encode the Body"},
 	} {
 		var sent []store.OutboxMessage
