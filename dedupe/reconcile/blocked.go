@@ -29,9 +29,9 @@ func (r *Reconciler) reportIfBlocking(ctx context.Context, rec store.Record) {
 	}
 }
 
-// isBlocking reports whether no call has succeeded for long after rec's burst, and messages may be waiting behind it.
-// If none are, the silence says nothing about the provider. It asks the source at most once a minute, and not while a
-// probe is out, because the probe's result will show whether the outage lasts.
+// isBlocking reports whether messages may be waiting behind rec, and no call has succeeded since its burst ended over
+// longBurst ago. With nothing to send, the lack of a success says nothing about the provider. isBlocking asks the
+// source at most once a minute. It doesn't ask while a probe is pending, whose result will show if the outage lasts.
 func (r *operationReconciler) isBlocking(ctx context.Context, rec store.Record) bool {
 	b, _ := r.burstOf(rec)
 	if !rules.IsOrdered(&rec) || !b.Includes(&rec, r.engine.Pace()) || !b.AwaitsSuccess() ||
