@@ -259,3 +259,15 @@ func TestYoungSamplesThatAreMissingHoldAPaymentAndPageOnlyIfTheyStayMissing(t *t
 		})
 	}
 }
+
+func TestSampleThatWasFoundEarlierDoesNotVouchForALookupThatHasTurnedBlind(t *testing.T) {
+	t.Parallel()
+	withSampledService(t, func(s *sampledService) {
+		s.search = func(string, time.Duration) (bool, error) { return true, nil }
+		s.payOthers(5)
+		s.retry("lost", 65*time.Minute, false)
+		s.search = func(string, time.Duration) (bool, error) { return false, nil }
+		s.retry("paid", 3*time.Hour, false)
+		s.want("paid", 1, true)
+	})
+}
