@@ -52,6 +52,14 @@ func amountSign(cell string) (sign string, ok bool) {
 	return marks, true
 }
 
+// isNotANumber reports whether a folded cell holds something other than an amount or a zero, such as "n/a" or the
+// scientific notation of a spreadsheet.
+func isNotANumber(cell string) bool {
+	_, isAmount := amountSign(cell)
+	isZero := strings.Contains(cell, "0") && !strings.ContainsAny(cell, nonzeroDigits)
+	return cell != "" && !isAmount && !isZero
+}
+
 func isCurrency(word string) bool { return strings.Contains(currencies, " "+word+" ") }
 
 func dropCurrency(word string) string {

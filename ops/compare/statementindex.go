@@ -294,7 +294,7 @@ func describeProblemLocations(problem string, places []string) []string {
 // unclearLineProblems describes the lines that are relevant to a step but could not be interpreted. causes is set if
 // the caller can resolve any of them by classifying more status values.
 func (idx *statementIndex) unclearLineProblems() (problems []string, causes []error) {
-	var cells, locations []string
+	var cells, locations, badAmounts []string
 	seen := map[string]bool{}
 	unclassified := slices.Sorted(maps.Keys(idx.unclassified))
 	for _, i := range unclassified {
@@ -303,6 +303,9 @@ func (idx *statementIndex) unclearLineProblems() (problems []string, causes []er
 		if line.Status != lineUnclassified {
 			locations = append(locations, line.location())
 			continue
+		}
+		if line.metadata().hasBadAmount {
+			badAmounts = append(badAmounts, line.location())
 		}
 		for cell := range strings.Lines(line.metadata().statusCells) {
 			if !seen[cell] {
@@ -313,6 +316,8 @@ func (idx *statementIndex) unclearLineProblems() (problems []string, causes []er
 	}
 	slices.Sort(idx.conflicts)
 	problems = slices.Concat(
+		describeProblemLocations("the amount is not a plain number, such as 12.50; "+
+			"check the file, or download it again", badAmounts),
 		describeProblemLocations("classify as paid, declined, returned or ignored", cells),
 		describeProblemLocations("these lines mention a payment but don't match the header; "+
 			"ask the provider what they mean", locations),

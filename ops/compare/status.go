@@ -199,6 +199,8 @@ func (s *statementReader) classifyRow(line *StatementLine, meta *sharedLineMetad
 			continue
 		}
 		meta.hasUnclearSign = meta.hasUnclearSign || s.hasOptionalSign[i] && strings.ContainsAny(cell, nonzeroDigits)
+		meta.hasBadAmount = meta.hasBadAmount ||
+			status == lineUnclassified && isAmountColumn(column) && isNotANumber(foldValue(cell))
 		if value == wildcardValue {
 			stableCells[i], meta.hasWildcard = "", true
 		}

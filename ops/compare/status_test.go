@@ -1,6 +1,7 @@
 package compare_test
 
 import (
+	"errors"
 	"strings"
 	"testing"
 
@@ -42,5 +43,26 @@ func TestColumnOfAnAmountCheckNeedsAFlagIfItsSignsDiffer(t *testing.T) {
 		if got := lines[1].Status == compare.LinePaid; got != want {
 			t.Errorf("%s is paid: got %t, want %t", amount, got, want)
 		}
+	}
+}
+
+func TestAmountThatIsNotANumberIsNamedAsTheCause(t *testing.T) {
+	t.Parallel()
+	columns := compare.StatementColumns{
+		Reference: "reference", ID: "id", Statuses: map[string]compare.LineStatus{"status=paid": compare.LinePaid},
+	}
+	const cause = "not a plain number, such as 12.50; check the file, or download it again: line 2"
+	for amount, want := range map[string]bool{
+		"4.250E+01": true, "４２．５０": true, "NaN": true, "#REF!": true, "0.00": false, "": false,
+	} {
+		withFixture(t, func(d *fixture) {
+			d.refund("order-1", d.book)
+			text := "reference,id,status,amount\n" + d.Lines[0].Reference + ",re_1,paid," + amount + "\n"
+			d.Lines = must(compare.ReadStatement("bank.csv", strings.NewReader(text), columns))
+			_, err := compare.Run(d.t.Context(), d.client.Dedupe, d.Statement)
+			if !errors.Is(err, compare.ErrInconclusive) || strings.Contains(err.Error(), cause) != want {
+				d.t.Errorf("%q: got %v, want an inconclusive comparison that blames the format: %t", amount, err, want)
+			}
+		})
 	}
 }
