@@ -19,6 +19,7 @@ import (
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/localstack/awstest"
 	"github.com/claimonce/claimonce/producer"
+	"github.com/claimonce/claimonce/store/memstore"
 )
 
 // enqueueTwiceAndWork gives three tenants the same ten keys, and one group each.
@@ -47,6 +48,20 @@ func enqueueTwiceAndWork(t *testing.T, b broker) {
 func TestJobsThatAreEnqueuedTwiceRunOnceAndInOrder(t *testing.T) {
 	t.Parallel()
 	onEachBroker(t, enqueueTwiceAndWork)
+}
+
+func TestJobThatIsDueLaterRunsOnceIfEnqueuedAgainAfterTheWindow(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const day = 24 * time.Hour
+		b, job := newQueue(t, newSQSClient(awstest.New()), "jobs"), invoices(1)[0]
+		b.records, job.CreatedAt = memstore.New(), time.Now().Add(20*day)
+		for _, want := range []string{"map[:[0]]", "map[]"} {
+			basetest.Must(t, producer.Enqueue(t.Context(), b.sender, b.to, job))
+			basetest.WantEqual(t, "invoices", fmt.Sprint(b.work(t, 1, consumer.TenantSource{})), want)
+			time.Sleep(35 * day)
+		}
+	})
 }
 
 func TestOversizedJobStopsTheWholeCall(t *testing.T) {

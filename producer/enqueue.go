@@ -15,7 +15,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/keytext"
-	"github.com/claimonce/claimonce/internal/std/optionaltime"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/queue"
 	"github.com/claimonce/claimonce/store"
 )
@@ -46,7 +46,7 @@ type Job[T any] struct {
 	// time if you might enqueue the job again after its record has expired. The worker then dead-letters the job as too
 	// old instead of running it a second time.
 	//
-	// If CreatedAt is zero or in the future, the current time is used.
+	// The default is the current time. A future time doesn't delay the job, but its key is remembered for longer.
 	CreatedAt time.Time
 }
 
@@ -117,6 +117,10 @@ func (j Job[T]) message(to string, now time.Time) (store.OutboxMessage, error) {
 	if err := cmp.Or(j.key().Validate(), keytext.CheckNoPlaceholder(j.Key)); err != nil {
 		return store.OutboxMessage{}, err
 	}
+	createdAt, err := rules.OutgoingCreatedAt(j.CreatedAt, now)
+	if err != nil {
+		return store.OutboxMessage{}, err
+	}
 	body, err := json.Marshal(&j.Body) // Through the pointer, so that a MarshalJSON method on *T is used.
 	if err != nil {
 		return store.OutboxMessage{}, fmt.Errorf("encode the Body: %w", err)
@@ -129,8 +133,7 @@ func (j Job[T]) message(to string, now time.Time) (store.OutboxMessage, error) {
 			"begin its field names with a capital letter")
 	}
 	return store.OutboxMessage{
-		To: to, Operation: j.Operation, Key: j.Key, Group: j.Group, Body: body,
-		CreatedAt: optionaltime.Earliest(j.CreatedAt, now),
+		To: to, Operation: j.Operation, Key: j.Key, Group: j.Group, Body: body, CreatedAt: createdAt,
 	}, nil
 }
 

@@ -49,6 +49,7 @@ func TestInvalidJobStopsTheWholeCall(t *testing.T) {
 		"reused key":   {producer.Job[any]{Key: "a", Body: 2}, dedupe.ErrKeyReuse, "job 1 has the same key"},
 		"nil body":     {producer.Job[any]{Key: "b"}, nil, "use struct{}"},
 		"hidden body":  {producer.Job[any]{Key: "b", Body: &struct{ id int }{1}}, nil, "no exported field"},
+		"wrong unit":   {producer.Job[any]{Key: "b", Body: 1, CreatedAt: time.Unix(1.8e12, 0)}, nil, "unit"},
 		"invalid body": {producer.Job[any]{Key: "b", Body: func() {}}, nil, "encode the Body"},
 	} {
 		var sent []store.OutboxMessage
@@ -61,7 +62,7 @@ func TestInvalidJobStopsTheWholeCall(t *testing.T) {
 	}
 }
 
-func TestCreatedAtIsNeverMissingOrInTheFuture(t *testing.T) {
+func TestCreatedAtIsKeptOrDefaultsToNow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		now := time.Now()
@@ -71,7 +72,7 @@ func TestCreatedAtIsNeverMissingOrInTheFuture(t *testing.T) {
 			producer.Job[int]{Key: "future", CreatedAt: now.Add(time.Hour)},
 			producer.Job[int]{Key: "saved", CreatedAt: now.Add(-time.Hour)}))
 		got := fmt.Sprint(now.Sub(sent[0].CreatedAt), now.Sub(sent[1].CreatedAt), now.Sub(sent[2].CreatedAt))
-		basetest.WantEqual(t, "ages", got, "0s 0s 1h0m0s")
+		basetest.WantEqual(t, "ages", got, "0s -1h0m0s 1h0m0s")
 	})
 }
 

@@ -1,6 +1,7 @@
 package producer_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -47,6 +48,7 @@ type broker struct {
 	to        string
 	source    func() queue.Source // called only for a worker, which closes the source
 	isOrdered bool
+	records   store.Store // if nil, each worker gets an empty store
 }
 
 func newSQSClient(server *awstest.Server) *awssqs.Client {
@@ -122,9 +124,9 @@ func (b broker) work(t *testing.T, n int, tenant consumer.TenantSource) map[stri
 	ctx, stop := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer stop()
 	var mu sync.Mutex
-	ran := map[string][]int{}
+	ran, records := map[string][]int{}, cmp.Or[store.Store](b.records, memstore.New())
 	basetest.Must(t, consumer.Run(ctx, consumer.Config{
-		Operation: "send-invoice", Source: b.source(), Store: memstore.New(), Recovery: dedupe.AtLeastOnce(),
+		Operation: "send-invoice", Source: b.source(), Store: records, Recovery: dedupe.AtLeastOnce(),
 		Tenant: tenant, Logger: slog.New(slog.DiscardHandler),
 		Handler: consumer.Job(func(ctx context.Context, invoice Invoice) error {
 			mu.Lock()
