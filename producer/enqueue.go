@@ -117,9 +117,8 @@ func (j Job[T]) message(to string, now time.Time) (store.OutboxMessage, error) {
 	if err := cmp.Or(j.key().Validate(), keytext.CheckNoPlaceholder(j.Key)); err != nil {
 		return store.OutboxMessage{}, err
 	}
-	createdAt, err := rules.OutgoingCreatedAt(j.CreatedAt, now)
-	if err != nil {
-		return store.OutboxMessage{}, err
+	if j.CreatedAt.UTC().Year() > rules.MaxYear {
+		return store.OutboxMessage{}, errors.New("CreatedAt is after the year 9999: check the timestamp's unit")
 	}
 	body, err := json.Marshal(&j.Body) // Through the pointer, so that a MarshalJSON method on *T is used.
 	if err != nil {
@@ -132,8 +131,11 @@ func (j Job[T]) message(to string, now time.Time) (store.OutboxMessage, error) {
 		return store.OutboxMessage{}, errors.New("the Body has no exported field, so JSON would drop its content; " +
 			"begin its field names with a capital letter")
 	}
+	if j.CreatedAt.IsZero() {
+		j.CreatedAt = now
+	}
 	return store.OutboxMessage{
-		To: to, Operation: j.Operation, Key: j.Key, Group: j.Group, Body: body, CreatedAt: createdAt,
+		To: to, Operation: j.Operation, Key: j.Key, Group: j.Group, Body: body, CreatedAt: j.CreatedAt,
 	}, nil
 }
 

@@ -155,3 +155,16 @@ func TestConsumerWithANewFieldTakesOverFromTheLoop(t *testing.T) {
 		h.want(3, 0, 0)
 	})
 }
+
+func TestRefundThatIsDatedInTheFutureIsRememberedForLonger(t *testing.T) {
+	onBothQueues(t, func(t *testing.T, h *harness) {
+		due := time.Now().Add(20 * day).Format(time.RFC3339)
+		for range 2 {
+			h.refunds = &memoryRefundTable{} // The table would hide a second run of the handler.
+			h.sendWith(map[string]string{keyAttribute: "order-1", createdAttribute: due}, body)
+			h.work(time.Minute)
+			elapse(35 * day)
+		}
+		h.want(1, 0, 0)
+	})
+}

@@ -75,19 +75,14 @@ func (l *loop) payOnce(ctx context.Context, op *dedupe.Operation, r refund) (str
 	return id, nil
 }
 
-// createdAt returns the earlier of the producer's creation time and the SQS send time. The send time alone is not
-// enough, because a redrive resets it.
+// createdAt returns the producer's creation time, or else the SQS send time. The send time alone is not enough, because
+// a redrive resets it.
 func createdAt(m types.Message) (time.Time, error) {
-	sent := timeAttribute(m, "SentTimestamp")
 	attribute, ok := m.MessageAttributes[createdAttribute]
 	if !ok {
-		return sent, nil
+		return timeAttribute(m, "SentTimestamp"), nil
 	}
-	created, err := time.Parse(time.RFC3339, aws.ToString(attribute.StringValue))
-	if created.After(sent) {
-		created = sent
-	}
-	return created, err
+	return time.Parse(time.RFC3339, aws.ToString(attribute.StringValue))
 }
 
 // timeAttribute parses a timestamp from a system attribute. A missing attribute yields the Unix epoch, which causes the

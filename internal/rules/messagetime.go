@@ -1,7 +1,6 @@
 package rules
 
 import (
-	"errors"
 	"time"
 
 	"github.com/claimonce/claimonce/store"
@@ -15,18 +14,6 @@ const MaxYear = 9999
 
 // maxPostdating limits how far a date in the future can lengthen a record's life, so that the sum cannot overflow.
 const maxPostdating = 100 * 365 * 24 * time.Hour
-
-// OutgoingCreatedAt returns the creation time to send with a message. A time in the future is sent unchanged, because a
-// later copy will carry it, and the receiver must keep its record until that copy is too old to run.
-func OutgoingCreatedAt(stated, now time.Time) (time.Time, error) {
-	switch {
-	case stated.IsZero():
-		return now, nil
-	case stated.UTC().Year() > MaxYear:
-		return time.Time{}, errors.New("CreatedAt is after the year 9999: check the timestamp's unit")
-	}
-	return stated, nil
-}
 
 // retentionAfterClaim returns the window to store in rec. A request that is dated in the future looks recent until the
 // window has passed after that date, so its record must be kept for just as long, or a duplicate would run again.
