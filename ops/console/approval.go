@@ -155,6 +155,8 @@ func (req authorizedRequest) checkApproval(p approvalProposal, proposals proposa
 		return httpStatusError{http.StatusForbidden, "You cannot approve your own proposal. Ask a second operator."}
 	case p.Action == triage.ActionRedrive:
 		return httpStatusError{http.StatusBadRequest, "Approve a redrive from the preview of its dead letter."}
+	case p.IsRestored:
+		return httpStatusError{http.StatusConflict, "The console has restarted, so somebody must propose it again."}
 	case proposals.blocks(p.Decision), proposals.newestID() != req.formValue("newest"):
 		return httpStatusError{
 			http.StatusConflict,
@@ -170,7 +172,7 @@ func (c *Console) approveProposal(ctx context.Context, req authorizedRequest) (p
 			return fateDuringApproval(req.Name), req.checkApproval(p, proposals)
 		})
 	if err != nil {
-		return pageResponse{}, err
+		return c.explainLateReview(ctx, req, err)
 	}
 	p.By = triage.Actor{Name: req.Name, Reason: p.proposerAuditNote()}
 	result := c.writeDecision(ctx, p.DecisionPlan, p.Decision)
@@ -225,7 +227,7 @@ func (c *Console) closeProposal(
 			return fate, err
 		})
 	if err != nil {
-		return pageResponse{}, err
+		return c.explainLateReview(ctx, req, err)
 	}
 	by := triage.Actor{Name: req.Name, Reason: p.withProposerAuditNote(reason)}
 	if err := c.client.WriteIntentAuditEntry(ctx, by, event, p.Before); err != nil {
@@ -235,4 +237,21 @@ func (c *Console) closeProposal(
 	const detail = "The proposal is closed, and the operation is unchanged."
 	result := rowActionResult{badge: badge{heading, toneGood}, Key: p.Before.Key, Detail: detail}
 	return c.storeReportAndRedirect(actionReport{By: by, Results: []rowActionResult{result}}), nil
+}
+
+// explainLateReview returns a page for a [closedProposalError], and passes on any other error. It reads the operation's
+// state and last decision from the store, because the console may have restarted since the proposal was closed.
+func (c *Console) explainLateReview(ctx context.Context, req authorizedRequest, err error) (pageResponse, error) {
+	closed, ok := errors.AsType[closedProposalError](err)
+	if !ok {
+		return pageResponse{}, err
+	}
+	p := pageResponse{
+		template: "error", Title: "The proposal is no longer open", status: http.StatusConflict, Data: string(closed),
+	}
+	if rec, err := c.loadRecord(ctx, req.form.Get("id")); err == nil {
+		p.Data = string(closed) + c.describeStateAndLastDecision(ctx, rec)
+		p.OperationURL = operationURL(rec.Key)
+	}
+	return p, nil
 }

@@ -134,12 +134,6 @@ func (c *Console) errorPage(ctx context.Context, err error) pageResponse {
 	p := pageResponse{template: "error", Title: "That did not work", status: http.StatusBadGateway, Data: err.Error()}
 	if statusErr, ok := errors.AsType[httpStatusError](err); ok {
 		p.status = statusErr.status
-	} else if closed, ok := errors.AsType[closedProposalError](err); ok {
-		p.status = http.StatusConflict
-		p.Title = "The proposal is no longer open"
-		if key, ok := c.keysByHash.get(closed.keyHash); ok {
-			p.OperationURL = operationURL(key)
-		}
 	} else if errors.Is(err, triage.ErrNotFound) {
 		p.status = http.StatusNotFound
 		p.Title = "No record was found"

@@ -5,9 +5,7 @@ import (
 	"net/url"
 	"testing"
 
-	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
-	"github.com/claimonce/claimonce/ops/console"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -60,12 +58,10 @@ func TestBackToARedrivePreviewShowsThePreviewOrTheList(t *testing.T) {
 }
 
 func TestAPreviewIsNotSharedWithOtherUsersOrKeptAcrossARestart(t *testing.T) {
-	withConsole(t, func(t *testing.T, w *testEnv) {
+	withConsole(t, func(_ *testing.T, w *testEnv) {
 		p := w.OpenPage(operation("order-17")).Click(neverRun).Submit("Terminate").WantHTML("Give a reason", "checked")
 		p.AsUser("bob").Reload().WantHTML("no longer available", "1 operation needs you")
-		var err error
-		w.Console, err = console.New(w.Config)
-		basetest.Must(t, err)
+		w.Restart()
 		w.OpenPage(p.URL.String()).WantHTML("no longer available", "1 operation needs you")
 	})
 }

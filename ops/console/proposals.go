@@ -28,6 +28,7 @@ type approvalProposal struct {
 	ID, Title        string
 	At               time.Time
 	Queue, MessageID string // the dead letter of a redrive
+	IsRestored       bool   // It was read from the audit trail, which holds only its action, author and reason.
 	closedAs         string // how and why it was closed, such as "withdrawn"; empty if it is open or has merely expired
 }
 
@@ -45,7 +46,7 @@ func (p approvalProposal) isOpen() bool { return p.Fate() == "" }
 func (p approvalProposal) IsProposedBy(user string) bool { return strings.EqualFold(p.By.Name, user) }
 
 func (p approvalProposal) contradicts(dec triage.Decision) bool {
-	return p.Action != dec.Action || p.Step != dec.Step || p.ProviderID != dec.ProviderID
+	return p.Action != dec.Action || !p.IsRestored && (p.Step != dec.Step || p.ProviderID != dec.ProviderID)
 }
 
 // replaces reports whether making p closes old, an earlier proposal for the same operation.
@@ -153,13 +154,23 @@ func (b *proposalBook) add(p approvalProposal) proposalList {
 	return list.open().contradicting(p.Decision)
 }
 
+// restore stores an operation's proposals, unless another request has stored some in the meantime.
+func (b *proposalBook) restore(key dedupe.Key, list proposalList) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if _, isKnown := b.lists.get(key.Hash()); !isKnown && len(list) > 0 {
+		b.lists.put(key.Hash(), list)
+	}
+}
+
 // fateDuringApproval is a proposal's fate while its decision is being written.
 func fateDuringApproval(approver string) string { return "being approved by " + approver }
 
 // settle removes the proposals that dec has settled, and remembers those that it has approved.
 func (b *proposalBook) settle(key dedupe.Key, settled proposalList, dec triage.Decision) {
 	for _, p := range settled {
-		if (p.isOpen() || p.closedAs == fateDuringApproval(dec.By.Name)) && !p.contradicts(dec) {
+		isPending := p.isOpen() || p.closedAs == fateDuringApproval(dec.By.Name)
+		if isPending && !p.IsRestored && !p.contradicts(dec) {
 			p.closedAs = "approved by " + dec.By.Name
 			b.approved.put(p.ID, p)
 		}
@@ -190,7 +201,7 @@ func (b *proposalBook) closeOnce(
 	list, _ := b.lists.get(hash)
 	i := list.indexOf(id)
 	if i < 0 || !list[i].isOpen() {
-		return approvalProposal{}, closedProposalError{hash, b.explainClosed(list, id)}
+		return approvalProposal{}, closedProposalError(b.explainClosed(list, id))
 	}
 	fate, err := review(list[i], list)
 	if err == nil {
@@ -200,9 +211,9 @@ func (b *proposalBook) closeOnce(
 }
 
 // A closedProposalError means that an operator reviewed a proposal that is no longer open.
-type closedProposalError struct{ keyHash, text string }
+type closedProposalError string
 
-func (e closedProposalError) Error() string { return e.text }
+func (e closedProposalError) Error() string { return string(e) }
 
 // explainClosed says what became of a proposal that is not open. list holds its operation's proposals.
 func (b *proposalBook) explainClosed(list proposalList, id string) string {
@@ -218,7 +229,7 @@ func (b *proposalBook) explainClosed(list proposalList, id string) string {
 		return tooLate + "the proposal is closed (" + list[i].Fate() + ")."
 	}
 	return tooLate + "the operation has been decided or has completed, or the console has restarted. " +
-		"Check the operation's state before you do anything else."
+		"Check the operation before you pay by hand or do anything else."
 }
 
 // reopen undoes closeOnce after an error, so that the review can be retried.

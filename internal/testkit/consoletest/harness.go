@@ -139,7 +139,7 @@ type CountingAuditTrail struct {
 	audit.Memory
 	Appends atomic.Int64
 	Reads   atomic.Int64            // number of calls to Outcomes
-	Down    bool                    // makes Outcomes return ErrDown
+	Down    bool                    // makes Outcomes and HistoryByHash return ErrDown
 	Details bool                    // like [audit.Config.IncludeDetails]
 	Before  func(audit.Entry) error // if set, runs before each append and can fail or delay it
 }
@@ -162,6 +162,14 @@ func (t *CountingAuditTrail) Outcomes(ctx context.Context, since time.Time, limi
 		return nil, false, ErrDown
 	}
 	return t.Memory.Outcomes(ctx, since, limit)
+}
+
+// HistoryByHash implements [audit.Reader].
+func (t *CountingAuditTrail) HistoryByHash(ctx context.Context, tenant, operation, hash string) ([]audit.Entry, error) {
+	if t.Down {
+		return nil, ErrDown
+	}
+	return t.Memory.HistoryByHash(ctx, tenant, operation, hash)
 }
 
 // A CountingStore is an in-memory store that counts calls and can be made to fail them.

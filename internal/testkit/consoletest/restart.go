@@ -59,17 +59,17 @@ func RunRestartTest(t *testing.T, s Servers) {
 	// One tab stays open across the restarts, as an operator's would.
 	tab := h.NewTab("ann", AllPermissions)
 	tab.site = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { h.Console.ServeHTTP(w, r) })
-	h.restart()
+	h.Restart()
 	preview := tab.Get("").WantHTML("1 operation needs you").Click(restartID).
 		Click("The step “pay-back” had no effect and should run again")
 	report := preview.Submit("Allow retry", "reason=not at the bank").WantHTML("Done")
 
-	h.restart()
+	h.Restart()
 	preview.Submit("Allow retry", "reason=twice").WantHTML("Skipped", "ann decided", "not at the bank")
 	preview = report.Submit("Find its dead letter").WantHTML(restartID, "It runs again")
 	preview.Submit("Redrive", "reason=still owed").WantHTML("<h1>Done")
 
-	h.restart()
+	h.Restart()
 	preview.Submit("Redrive", "reason=twice").WantHTML("were redriven or released")
 	tab.Get("").WantText("Retryable, waiting for its message", restartID, " 0 dead letters")
 	tab.Get("decisions").WantAbsent("twice").
@@ -79,8 +79,8 @@ func RunRestartTest(t *testing.T, s Servers) {
 	tab.Get("operation?id=" + url.QueryEscape(RefundKey(restartID).StoreID())).WantHTML(">Completed<")
 }
 
-// restart closes the harness's console, if it has one, and replaces it with one that remembers nothing.
-func (h *Harness) restart() {
+// Restart closes the harness's console, if it has one, and replaces it with one that remembers nothing.
+func (h *Harness) Restart() {
 	ctx := context.WithoutCancel(h.t.Context())
 	if h.Console != nil {
 		basetest.Must(h.t, h.Console.Close(ctx))
