@@ -117,7 +117,7 @@ func (c *Console) showProposals(ctx context.Context, req authorizedRequest) (pag
 // warnOfProposals adds a warning for each of an operation's proposals that next would replace or contradict.
 func (f *actionConfirmationForm) warnOfProposals(proposals proposalList, next approvalProposal) {
 	for _, p := range proposals.filter(next.replaces) {
-		f.HasOwnProposal = true
+		f.HasOwnProposal = f.HasOwnProposal || !p.IsRestored // A restored one is not waiting for approval.
 		f.addWarning(fmt.Sprintf("For %s, you proposed “%s” %s, because: “%s”.",
 			cmp.Or(p.Before.Key.ID, "this dead letter"), p.Title, formatAgo(p.At), p.By.Reason))
 	}
@@ -212,7 +212,8 @@ func (c *Console) closeProposal(
 ) (pageResponse, error) {
 	// An approved redrive stays open until its message is sent, so wait for it rather than report that it was stopped.
 	list, _ := c.proposals.lists.get(req.formValue("hash"))
-	if i := list.indexOf(req.formValue("proposal")); i >= 0 && list[i].Action == triage.ActionRedrive {
+	i := list.indexOf(req.formValue("proposal"))
+	if i >= 0 && list[i].Action == triage.ActionRedrive && !list[i].IsRestored {
 		dlq := c.dlqBatches[list[i].Queue]
 		dlq.mu.Lock()
 		defer dlq.mu.Unlock()
@@ -221,10 +222,7 @@ func (c *Console) closeProposal(
 	p, err := c.proposals.closeOnce(req.formValue("hash"), req.formValue("proposal"),
 		func(p approvalProposal, _ proposalList) (string, error) {
 			fate, err := fateOf(p)
-			if reason != "" {
-				fate += ": “" + reason + "”"
-			}
-			return fate, err
+			return fateWithReason(fate, reason), err
 		})
 	if err != nil {
 		return c.explainLateReview(ctx, req, err)
@@ -247,7 +245,7 @@ func (c *Console) explainLateReview(ctx context.Context, req authorizedRequest, 
 		return pageResponse{}, err
 	}
 	p := pageResponse{
-		template: "error", Title: "The proposal is no longer open", status: http.StatusConflict, Data: string(closed),
+		template: "error", Title: "That page was out of date", status: http.StatusConflict, Data: string(closed),
 	}
 	if rec, err := c.loadRecord(ctx, req.form.Get("id")); err == nil {
 		p.Data = string(closed) + c.describeStateAndLastDecision(ctx, rec)

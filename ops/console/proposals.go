@@ -46,7 +46,10 @@ func (p approvalProposal) isOpen() bool { return p.Fate() == "" }
 func (p approvalProposal) IsProposedBy(user string) bool { return strings.EqualFold(p.By.Name, user) }
 
 func (p approvalProposal) contradicts(dec triage.Decision) bool {
-	return p.Action != dec.Action || !p.IsRestored && (p.Step != dec.Step || p.ProviderID != dec.ProviderID)
+	if p.IsRestored {
+		return p.Action != dec.Action || p.isOpen()
+	}
+	return p.Action != dec.Action || p.Step != dec.Step || p.ProviderID != dec.ProviderID
 }
 
 // replaces reports whether making p closes old, an earlier proposal for the same operation.
@@ -66,9 +69,10 @@ func (p approvalProposal) Summary() string {
 }
 
 // proposerAuditNote returns the proposer's name and reason, for inclusion in the approver's audit entry.
-func (p approvalProposal) proposerAuditNote() string {
-	return "proposed by " + p.By.Name + ": " + p.By.Reason
-}
+func (p approvalProposal) proposerAuditNote() string { return p.proposerAuditPrefix() + p.By.Reason }
+
+// proposerAuditPrefix is matched against stored audit entries, so it must not be reworded: see restore.go.
+func (p approvalProposal) proposerAuditPrefix() string { return "proposed by " + p.By.Name + ": " }
 
 // withProposerAuditNote returns a reviewer's reason, which may be empty, followed by the proposer's.
 func (p approvalProposal) withProposerAuditNote(reason string) string {
@@ -166,11 +170,18 @@ func (b *proposalBook) restore(key dedupe.Key, list proposalList) {
 // fateDuringApproval is a proposal's fate while its decision is being written.
 func fateDuringApproval(approver string) string { return "being approved by " + approver }
 
+// fateWithReason appends the reviewer's reason, if there is one, to a fate.
+func fateWithReason(fate, reason string) string {
+	if reason == "" {
+		return fate
+	}
+	return fate + ": “" + reason + "”"
+}
+
 // settle removes the proposals that dec has settled, and remembers those that it has approved.
 func (b *proposalBook) settle(key dedupe.Key, settled proposalList, dec triage.Decision) {
 	for _, p := range settled {
-		isPending := p.isOpen() || p.closedAs == fateDuringApproval(dec.By.Name)
-		if isPending && !p.IsRestored && !p.contradicts(dec) {
+		if (p.isOpen() || p.closedAs == fateDuringApproval(dec.By.Name)) && !p.contradicts(dec) {
 			p.closedAs = "approved by " + dec.By.Name
 			b.approved.put(p.ID, p)
 		}

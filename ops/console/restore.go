@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/claimonce/claimonce/dedupe/outcome"
@@ -13,8 +14,8 @@ import (
 )
 
 // This file restores an operation's proposals from the audit trail after a restart. One of them may report a payment,
-// so it must still block a retry and warn its approver. The trail lacks the proposed provider ID and the record's
-// revision, so a restored proposal cannot be approved.
+// so it must still block a retry and warn its approver. The trail lacks a proposal's step, provider ID, dead letter and
+// revision, so a restored one cannot be approved, and conflicts with every other while it is open.
 
 // restoreProposals reads rec's proposals from the audit trail, unless the console already knows them. Call it before
 // an action is planned.
@@ -34,23 +35,23 @@ func (c *Console) restoreProposals(ctx context.Context, rec store.Record) error 
 	return nil
 }
 
-// proposalsInAuditTrail returns the decisions that have been proposed since the last one was applied. It leaves out
-// redrives, which report no payment.
+// proposalsInAuditTrail returns the proposals that have been made since the last approved decision. As in a running
+// console, a decision from the command line settles none of them, because its author hasn't seen them.
 func proposalsInAuditTrail(rec store.Record, entries []audit.Entry) (list proposalList) {
 	for _, e := range entries {
 		if e.Operator == "" || e.IsUnverified() {
 			continue
 		}
-		if e.Outcome == outcome.Applied.String() {
+		if e.Outcome == outcome.Applied.String() && slices.ContainsFunc(list, isApprovedBy(e)) {
 			list = nil
 		}
-		for i, p := range list {
-			if p.closedAs == "" {
-				list[i].closedAs = fateAfter(p, e)
-			}
+		if e.Event == string(triage.ActionRedrive) {
+			list = list.filter(func(p approvalProposal) bool { return p.Action != triage.ActionRedrive })
 		}
-		action, isProposal := strings.CutPrefix(e.Event, eventProposePrefix)
-		if isProposal && action != string(triage.ActionRedrive) {
+		for i, p := range list {
+			list[i].closedAs = fateAfter(p, e)
+		}
+		if action, isProposal := strings.CutPrefix(e.Event, eventProposePrefix); isProposal {
 			dec := triage.Decision{Action: triage.Action(action), By: triage.Actor{Name: e.Operator, Reason: e.Reason}}
 			list = append(list, approvalProposal{
 				Decision: dec, DecisionPlan: triage.DecisionPlan{Before: rec},
@@ -61,13 +62,31 @@ func proposalsInAuditTrail(rec store.Record, entries []audit.Entry) (list propos
 	return list
 }
 
-// fateAfter returns how an operator's later audit entry closes p, or "" if it doesn't.
+// isApprovedBy returns a function that reports whether e is an entry about a proposal's approval.
+func isApprovedBy(e audit.Entry) func(approvalProposal) bool {
+	return func(p approvalProposal) bool {
+		return e.Event == string(p.Action) && strings.HasPrefix(e.Reason, p.proposerAuditPrefix())
+	}
+}
+
+// fateAfter returns p's fate after an operator's later audit entry.
 func fateAfter(p approvalProposal, e audit.Entry) string {
-	switch {
-	case e.Event == eventReject && strings.HasSuffix(e.Reason, p.proposerAuditNote()+")"):
-		return "rejected by " + e.Operator
+	// Only the start of the proposer's note is matched, because the audit trail truncates a long reason.
+	reason, _, namesProposer := strings.Cut(e.Reason, " ("+p.proposerAuditPrefix())
+	if !namesProposer {
+		reason = ""
+	}
+	switch isApproval := isApprovedBy(e)(p); {
+	case isApproval && e.Error != "" && p.closedAs == fateDuringApproval(e.Operator):
+		return ""
+	case p.closedAs != "":
+		return p.closedAs
+	case isApproval:
+		return fateDuringApproval(e.Operator)
+	case e.Event == eventReject && namesProposer:
+		return fateWithReason("rejected by "+e.Operator, reason)
 	case e.Event == eventWithdraw && p.IsProposedBy(e.Operator):
-		return "withdrawn"
+		return fateWithReason("withdrawn", reason)
 	case strings.HasPrefix(e.Event, eventProposePrefix) && p.IsProposedBy(e.Operator):
 		return "replaced"
 	}

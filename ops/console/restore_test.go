@@ -4,10 +4,15 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
+	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/ops/admin"
+	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -39,6 +44,82 @@ func TestRedriveStillNeedsApprovalAfterARestart(t *testing.T) {
 	}, requireApproval)
 }
 
+func TestRestartDoesNotChangeWhetherProposalsConflict(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		before    func(*testing.T, *testEnv)
+		conflicts bool
+	}{
+		"another provider id": {func(_ *testing.T, w *testEnv) {
+			openAs(w, "bob").Click(allDone).Submit("Propose", "reason=paid", "provider-id=re_92")
+		}, true},
+		"a redrive": {func(_ *testing.T, w *testEnv) {
+			w.EditRecord("order-17", inDoubt)
+			w.Queue.AddDeadLetters("order-17")
+			previewRedrive(w).AsUser("bob").Submit("Propose", "reason="+unpaidReason)
+		}, true},
+		"an approved redrive": {func(_ *testing.T, w *testEnv) {
+			w.EditRecord("order-17", inDoubt)
+			w.Queue.AddDeadLetters("order-17")
+			preview := previewRedrive(w)
+			preview.AsUser("bob").Submit("Propose", "reason="+unpaidReason)
+			preview.Reload().Submit("Approve and redrive", "reason=fine")
+		}, false},
+		"a rejection whose audit entry is truncated": {func(_ *testing.T, w *testEnv) {
+			openAs(w, "bob").Click(runAgain).Submit("Propose", "reason="+strings.Repeat("銀", 200))
+			openAs(w, "cy").Submit("Reject", "reason="+strings.Repeat("誤", 200))
+		}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withAndWithoutRestart(t, func(t *testing.T, w *testEnv, restart func()) {
+				c.before(t, w)
+				restart()
+				basetest.WantEqual(t, "conflict", strings.Contains(proposePaid(w).Body, "in conflict"), c.conflicts)
+			})
+		})
+	}
+}
+
+func TestDecisionFromElsewhereDoesNotHideAReportedPayment(t *testing.T) {
+	withAndWithoutRestart(t, func(t *testing.T, w *testEnv, restart func()) {
+		proposePaid(w)
+		rec := w.LoadRecord("order-17")
+		_, err := w.Config.Client.Decide(t.Context(), rec, admin.Decision{
+			Action: admin.ActionAllowRetry, Revision: rec.Revision, By: admin.Actor{Name: "dan", Reason: "unpaid"},
+		})
+		basetest.Must(t, err)
+		w.Queue.AddDeadLetters("order-17")
+		restart()
+		receiveDeadLetters(w).AsUser("bob").Submit("Preview the redrive").WantHTML(paidReason, ">Propose<")
+	})
+}
+
+func TestApprovalWhoseOutcomeWasNotAuditedCannotBeWithdrawn(t *testing.T) {
+	withAndWithoutRestart(t, func(_ *testing.T, w *testEnv, restart func()) {
+		proposeRetry(w)
+		w.Trail.Before = func(e audit.Entry) error {
+			if e.Outcome != triage.OutcomeIntended {
+				return audit.ErrRejected
+			}
+			return nil
+		}
+		openAs(w, "cy").Submit("Approve").WantHTML("not fully audited")
+		restart()
+		openAs(w, "bob").WantAbsent("Withdraw")
+	})
+}
+
+func withAndWithoutRestart(t *testing.T, test func(t *testing.T, w *testEnv, restart func())) {
+	t.Helper()
+	t.Parallel()
+	t.Run("no restart", func(t *testing.T) {
+		withConsole(t, func(t *testing.T, w *testEnv) { test(t, w, func() {}) }, requireApproval)
+	})
+	t.Run("restart", func(t *testing.T) {
+		withConsole(t, func(t *testing.T, w *testEnv) { test(t, w, w.Restart) }, requireApproval)
+	})
+}
+
 func TestRestoredProposalCannotBeApproved(t *testing.T) {
 	withConsole(t, func(_ *testing.T, w *testEnv) {
 		proposeRetry(w)
@@ -54,9 +135,9 @@ func TestRestoredProposalCannotBeApproved(t *testing.T) {
 func TestClosedProposalOnlyWarnsAfterARestart(t *testing.T) {
 	t.Parallel()
 	for fate, end := range map[string]func(*testEnv){
-		"withdrawn":       func(w *testEnv) { openAs(w, "ann").Submit("Withdraw") },
-		"rejected by bob": func(w *testEnv) { openAs(w, "bob").Submit("Reject", "reason=wrong") },
-		"expired":         func(*testEnv) { advanceTime(61 * time.Minute) },
+		"withdrawn":                func(w *testEnv) { openAs(w, "ann").Submit("Withdraw") },
+		"rejected by bob: “wrong”": func(w *testEnv) { openAs(w, "bob").Submit("Reject", "reason=wrong") },
+		"expired":                  func(*testEnv) { advanceTime(61 * time.Minute) },
 	} {
 		t.Run(fate, func(t *testing.T) {
 			withConsole(t, func(_ *testing.T, w *testEnv) {
