@@ -39,13 +39,14 @@ func (c *Console) restoreProposals(ctx context.Context, rec store.Record) error 
 // console, a decision from the command line settles none of them, because its author hasn't seen them.
 func proposalsInAuditTrail(rec store.Record, entries []audit.Entry) (list proposalList) {
 	for _, e := range entries {
-		if e.Operator == "" || e.IsUnverified() {
+		if e.Operator == "" || e.IsUnverified() { // A worker must not be able to make or close a proposal.
 			continue
 		}
-		if e.Outcome == outcome.Applied.String() && slices.ContainsFunc(list, isApprovedBy(e)) {
+		isApproved := func(p approvalProposal) bool { return isApprovalOf(p, e) }
+		if e.Outcome == outcome.Applied.String() && slices.ContainsFunc(list, isApproved) {
 			list = nil
 		}
-		if e.Event == string(triage.ActionRedrive) {
+		if e.Event == string(triage.ActionRedrive) { // A redrive that succeeds has no second entry.
 			list = list.filter(func(p approvalProposal) bool { return p.Action != triage.ActionRedrive })
 		}
 		for i, p := range list {
@@ -62,11 +63,9 @@ func proposalsInAuditTrail(rec store.Record, entries []audit.Entry) (list propos
 	return list
 }
 
-// isApprovedBy returns a function that reports whether e is an entry about a proposal's approval.
-func isApprovedBy(e audit.Entry) func(approvalProposal) bool {
-	return func(p approvalProposal) bool {
-		return e.Event == string(p.Action) && strings.HasPrefix(e.Reason, p.proposerAuditPrefix())
-	}
+// isApprovalOf reports whether e records the intent or the outcome of p's approval.
+func isApprovalOf(p approvalProposal, e audit.Entry) bool {
+	return e.Event == string(p.Action) && strings.HasPrefix(e.Reason, p.proposerAuditPrefix())
 }
 
 // fateAfter returns p's fate after an operator's later audit entry.
@@ -76,9 +75,9 @@ func fateAfter(p approvalProposal, e audit.Entry) string {
 	if !namesProposer {
 		reason = ""
 	}
-	switch isApproval := isApprovedBy(e)(p); {
+	switch isApproval := isApprovalOf(p, e); {
 	case isApproval && e.Error != "" && p.closedAs == fateDuringApproval(e.Operator):
-		return ""
+		return "" // The write failed, which reopens the proposal.
 	case p.closedAs != "":
 		return p.closedAs
 	case isApproval:

@@ -65,6 +65,20 @@ func TestRestartDoesNotChangeWhetherProposalsConflict(t *testing.T) {
 			preview.AsUser("bob").Submit("Propose", "reason="+unpaidReason)
 			preview.Reload().Submit("Approve and redrive", "reason=fine")
 		}, false},
+		"an approval whose write failed": {func(_ *testing.T, w *testEnv) {
+			proposeRetry(w)
+			w.Store.WriteErr = consoletest.ErrDown
+			openAs(w, "cy").Submit("Approve")
+			w.Store.WriteErr = nil
+		}, true},
+		"a rejection that a worker wrote": {func(t *testing.T, w *testEnv) {
+			proposeRetry(w)
+			e := audit.Entry{
+				Operation: "refund", KeyHash: consoletest.RefundKey("order-17").Hash(), Event: "reject_proposal",
+				Operator: "cy", Reason: "wrong (proposed by bob: " + unpaidReason + ")", Time: time.Now(),
+			}
+			basetest.Must(t, w.Trail.Append(t.Context(), []audit.Entry{e.AsUnverified()}))
+		}, true},
 		"a rejection whose audit entry is truncated": {func(_ *testing.T, w *testEnv) {
 			openAs(w, "bob").Click(runAgain).Submit("Propose", "reason="+strings.Repeat("銀", 200))
 			openAs(w, "cy").Submit("Reject", "reason="+strings.Repeat("誤", 200))
@@ -107,6 +121,36 @@ func TestApprovalWhoseOutcomeWasNotAuditedCannotBeWithdrawn(t *testing.T) {
 		restart()
 		openAs(w, "bob").WantAbsent("Withdraw")
 	})
+}
+
+func TestReplacedProposalIsNotShownAsOpen(t *testing.T) {
+	withAndWithoutRestart(t, func(_ *testing.T, w *testEnv, restart func()) {
+		proposeRetry(w)
+		openAs(w, "bob").Click(allDone).Submit("Propose", "reason=paid after all")
+		restart()
+		openAs(w, "cy").WantHTML("paid after all", "is closed (replaced)")
+	})
+}
+
+func TestApprovedProposalDoesNotWarnAgainstALaterRedrive(t *testing.T) {
+	withAndWithoutRestart(t, func(_ *testing.T, w *testEnv, restart func()) {
+		proposeRetry(w)
+		openAs(w, "cy").Submit("Approve")
+		w.Queue.AddDeadLetters("order-17")
+		restart()
+		previewRedrive(w).WantHTML(">Redrive<").WantAbsent("bob proposed")
+	})
+}
+
+func TestProposedRedriveCanBeWithdrawnAfterARestart(t *testing.T) {
+	withConsole(t, func(_ *testing.T, w *testEnv) {
+		w.EditRecord("order-17", inDoubt)
+		w.Queue.AddDeadLetters("order-17")
+		previewRedrive(w).Submit("Propose", "reason="+unpaidReason)
+		w.Restart()
+		previewRedrive(w).WantHTML("you proposed").WantAbsent("waiting for a second operator")
+		openAs(w, "ann").Submit("Withdraw").WantHTML("Withdrawn")
+	}, requireApproval)
 }
 
 func withAndWithoutRestart(t *testing.T, test func(t *testing.T, w *testEnv, restart func())) {

@@ -177,7 +177,7 @@ type CountingStore struct {
 	*memstore.Store
 	Loads, Writes, AttentionLists, Scans atomic.Int64
 	RelayLists                           atomic.Int64
-	LoadErr, ListErr, RelayErr           error
+	LoadErr, WriteErr, ListErr, RelayErr error
 	LoadTime                             time.Duration // how long each load takes
 	ListTime                             time.Duration // how long each page of a list takes
 	EmptyPages                           int           // how many pages a scan reads before it reaches the records
@@ -208,6 +208,9 @@ func (s *CountingStore) Load(ctx context.Context, key dedupe.Key) (store.Record,
 func (s *CountingStore) CompareAndSwap(
 	ctx context.Context, key dedupe.Key, expect store.Precondition, next store.Record,
 ) (store.Record, error) {
+	if s.WriteErr != nil {
+		return store.Record{}, s.WriteErr
+	}
 	rec, err := s.Store.CompareAndSwap(ctx, key, expect, next)
 	if err == nil {
 		s.Writes.Add(1)
