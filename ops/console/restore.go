@@ -21,7 +21,7 @@ import (
 // an action is planned.
 func (c *Console) restoreProposals(ctx context.Context, rec store.Record) error {
 	trail := c.cfg.Client.AuditReader
-	if !c.cfg.RequireApproval || trail == nil || rec.Key.ID == "" || rec.State == store.StateCompleted {
+	if !c.cfg.RequireApproval || trail == nil || rec.Key.ID == "" || isFinished(rec) {
 		return nil
 	}
 	if _, isKnown := c.proposals.lists.get(rec.Key.Hash()); isKnown {
@@ -30,6 +30,9 @@ func (c *Console) restoreProposals(ctx context.Context, rec store.Record) error 
 	entries, err := audit.History(ctx, trail, rec.Key)
 	if err != nil {
 		return fmt.Errorf("the earlier proposals cannot be read from the audit trail, so try again: %w", err)
+	}
+	if rec.State == store.StateCompleted { // Completion settles the earlier proposals. Later ones concern the outbox.
+		entries = slices.DeleteFunc(entries, func(e audit.Entry) bool { return e.Time.Before(rec.EndedAt) })
 	}
 	c.proposals.restore(rec.Key, proposalsInAuditTrail(rec, entries))
 	return nil

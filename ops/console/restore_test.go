@@ -153,6 +153,23 @@ func TestProposedRedriveCanBeWithdrawnAfterARestart(t *testing.T) {
 	}, requireApproval)
 }
 
+func TestCompletedOperationKeepsOnlyTheProposalsAboutItsUnsentMessages(t *testing.T) {
+	withAndWithoutRestart(t, func(_ *testing.T, w *testEnv, restart func()) {
+		proposeRetry(w)
+		advanceTime(time.Minute)
+		w.EditRecord("order-17", func(r *store.Record) {
+			r.State, r.EndedAt = store.StateCompleted, time.Now()
+			r.Steps, r.UnknownEffect = nil, store.UnknownEffectNone
+			r.Outbox.Count, r.Outbox.Indexed, r.Attention.Reasons = 1, true, store.AttentionExhausted
+		})
+		w.Queue.AddDeadLetters("order-17")
+		openAs(w, "ann").Click("You sent the messages by hand").Submit("Propose", "reason=sent from the mailer")
+		restart()
+		receiveDeadLetters(w).AsUser("cy").Submit("Preview the redrive").
+			WantHTML("sent from the mailer", ">Propose<").WantAbsent(unpaidReason)
+	})
+}
+
 func withAndWithoutRestart(t *testing.T, test func(t *testing.T, w *testEnv, restart func())) {
 	t.Helper()
 	t.Parallel()
