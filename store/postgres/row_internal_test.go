@@ -39,6 +39,13 @@ func TestRowsOf840291c8RoundTrip(t *testing.T) {
 	})
 }
 
+func TestRowsOf829c3029bRoundTrip(t *testing.T) {
+	t.Parallel()
+	wantRowsToRoundTrip(t, "829c3029b", map[string]store.AttentionReason{
+		"ordered-paid": store.AttentionUnknown, "exhausted": store.AttentionExhausted,
+	})
+}
+
 // wantRowsToRoundTrip also checks the attention reasons of the given keys, because they are stored as numbers.
 func wantRowsToRoundTrip(t *testing.T, version string, attention map[string]store.AttentionReason) {
 	t.Helper()

@@ -4,65 +4,25 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"maps"
-	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/testdiff"
-	"github.com/claimonce/claimonce/store"
 )
 
-const paidOnce = "completed [pay book]"
-
-// resumeEachWay runs test on a fresh copy of a file, once for a worker and once for Do.
-func resumeEachWay(t *testing.T, file string, test func(*testing.T, *pinnedPayouts, resumer)) {
-	t.Helper()
-	for name, resume := range map[string]resumer{
-		"worker": (*pinnedPayouts).resumeWithWorker, "Do": (*pinnedPayouts).resumeWithDo,
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { test(t, openPayouts(t, "840291c8/"+file), resume) })
-		})
-	}
-}
-
-// A field that is lost on reading would be missing from the copy.
 func TestItemsOf840291c8OpenWhole(t *testing.T) {
 	t.Parallel()
-	for _, file := range []string{"payouts.json", "fallbacks.json", "fallbacks-same-key.json", "burst.json"} {
-		synctest.Test(t, func(t *testing.T) {
-			p := readPinned[*pinnedPayouts](t, "840291c8/"+file)
-			time.Sleep(time.Until(p.StoppedAt))
-			pinnedServer, pinned := newTable(t, p.Items)
-			copyServer, copies := newTable(t, nil)
-			ids := slices.Collect(maps.Keys(p.History))
-			if file == "burst.json" {
-				ids = append(ids, "~checkpoint-burst-92026d2711e8562e")
-			}
-			for _, id := range ids {
-				rec, err := pinned.Load(t.Context(), payoutKey(id))
-				noError(t, errors.Join(err, rec.Validate()))
-				if diff := testdiff.Diff(rec.History, p.History[id]); diff != "" {
-					t.Errorf("%s: the history differs %s", id, diff)
-				}
-				_, err = copies.CompareAndSwap(t.Context(), rec.Key, store.AbsentAt(p.StoppedAt), rec)
-				noError(t, err)
-			}
-			if diff := testdiff.Diff(copyServer.Items("records"), pinnedServer.Items("records")); diff != "" {
-				t.Errorf("%s: the rewritten items differ %s", file, diff)
-			}
-		})
+	for _, file := range []string{"payouts.json", "fallbacks.json", "fallbacks-same-key.json"} {
+		wantItemsToOpenWhole(t, "840291c8/"+file)
 	}
+	wantItemsToOpenWhole(t, "840291c8/burst.json", burstRecordID)
 }
 
 func TestWaitsOf840291c8FinishWithOnePayment(t *testing.T) {
 	t.Parallel()
-	resumeEachWay(t, "payouts.json", func(t *testing.T, p *pinnedPayouts, resume resumer) {
+	resumeEachWay(t, "840291c8/payouts.json", func(t *testing.T, p *pinnedPayouts, resume resumer) {
 		p.lagsUntil = p.StoppedAt.Add(50 * time.Minute) // An old ordered message stored a wait with 18 minutes left.
 		resume(p, t, p.lookup("pay", "book"), p.payAndBook)
 		p.wantOutcomes(t, map[string]string{
@@ -88,7 +48,7 @@ func TestFallbacksOf840291c8FinishOnceUnderTheUnchangedHandler(t *testing.T) {
 	} {
 		t.Run(file, func(t *testing.T) {
 			t.Parallel()
-			resumeEachWay(t, file, func(t *testing.T, p *pinnedPayouts, resume resumer) {
+			resumeEachWay(t, "840291c8/"+file, func(t *testing.T, p *pinnedPayouts, resume resumer) {
 				recovery := p.lookup("pay", "backup")
 				if file == "fallbacks-same-key.json" {
 					recovery, p.honorsKeys = dedupe.SameKey(dedupe.Forever), true
@@ -116,7 +76,7 @@ func (p *pinnedPayouts) fallBackWithStep(ctx context.Context, op *dedupe.Operati
 // The search lags for longer than MaxSearchLag, so only the shared record keeps three payouts from being paid again.
 func TestBurstOf840291c8HoldsItsPayoutsUntilTheSearchCatchesUp(t *testing.T) {
 	t.Parallel()
-	resumeEachWay(t, "burst.json", func(t *testing.T, p *pinnedPayouts, resume resumer) {
+	resumeEachWay(t, "840291c8/burst.json", func(t *testing.T, p *pinnedPayouts, resume resumer) {
 		p.lagsUntil = p.StoppedAt.Add(2 * time.Hour)
 		resume(p, t, p.lookup("pay", "book"), p.payAndBook)
 		p.wantOutcomes(t, map[string]string{

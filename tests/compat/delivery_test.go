@@ -264,6 +264,7 @@ func (d *delivery) consume(t *testing.T, source queue.Source) {
 	}
 	cfg := map[string]consumer.Config{
 		"SNS":           {Tenant: consumer.TenantAttribute("Tenant")},
+		"tenant":        {Tenant: consumer.TenantAttribute("Tenant")},
 		"EventBridge":   {Key: consumer.KeyField("/id")},
 		"S3":            {Key: consumer.KeyFunc(sqs.S3Key)},
 		"fields":        {Key: consumer.KeyField("/region", "/id"), Tenant: consumer.TenantField("/shop")},

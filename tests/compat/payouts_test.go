@@ -3,13 +3,16 @@ package compat_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/claimonce/claimonce/adapters/memqueue"
@@ -50,6 +53,33 @@ func openPayouts(t *testing.T, path string) *pinnedPayouts {
 	_, p.records = newTable(t, p.Items)
 	time.Sleep(time.Until(p.StoppedAt))
 	return p
+}
+
+// burstRecordID is the ID of the record through which the payouts' workers share their bursts.
+const burstRecordID = "~checkpoint-burst-92026d2711e8562e"
+
+// wantItemsToOpenWhole copies a file's payouts and its shared records to another table. A field that is lost on reading
+// would be missing from the copy.
+func wantItemsToOpenWhole(t *testing.T, path string, sharedIDs ...string) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		p := readPinned[*pinnedPayouts](t, path)
+		time.Sleep(time.Until(p.StoppedAt))
+		pinnedServer, pinned := newTable(t, p.Items)
+		copyServer, copies := newTable(t, nil)
+		for _, id := range append(slices.Collect(maps.Keys(p.History)), sharedIDs...) {
+			rec, err := pinned.Load(t.Context(), payoutKey(id))
+			noError(t, errors.Join(err, rec.Validate()))
+			if diff := testdiff.Diff(rec.History, p.History[id]); diff != "" {
+				t.Errorf("%s: the history differs %s", id, diff)
+			}
+			_, err = copies.CompareAndSwap(t.Context(), rec.Key, store.AbsentAt(p.StoppedAt), rec)
+			noError(t, err)
+		}
+		if diff := testdiff.Diff(copyServer.Items("records"), pinnedServer.Items("records")); diff != "" {
+			t.Errorf("%s: the rewritten items differ %s", path, diff)
+		}
+	})
 }
 
 func (p *pinnedPayouts) hasPaidLocked(downstreamKey string) bool {
@@ -96,6 +126,19 @@ type resumer func(*pinnedPayouts, *testing.T, dedupe.Recovery, payoutHandler)
 
 const resumeFor = 6 * time.Hour
 
+// resumeEachWay runs test on a fresh copy of a file, once for a worker and once for Do.
+func resumeEachWay(t *testing.T, path string, test func(*testing.T, *pinnedPayouts, resumer)) {
+	t.Helper()
+	for name, resume := range map[string]resumer{
+		"worker": (*pinnedPayouts).resumeWithWorker, "Do": (*pinnedPayouts).resumeWithDo,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) { test(t, openPayouts(t, path), resume) })
+		})
+	}
+}
+
 func payoutKey(id string) dedupe.Key { return dedupe.Key{Operation: "payout", ID: id} }
 
 func payoutBody(id string) []byte { return fmt.Appendf(nil, `{"id":%q}`, id) }
@@ -137,6 +180,8 @@ func (p *pinnedPayouts) resumeWithWorker(t *testing.T, recovery dedupe.Recovery,
 		},
 	}))
 }
+
+const paidOnce = "completed [pay book]"
 
 // wantOutcomes checks each payout's state and the steps that took effect, as in "completed [pay book]", and that its
 // history still begins with the pinned entries.

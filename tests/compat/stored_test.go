@@ -70,12 +70,7 @@ func TestBodiesSealedByVersion01AreReadable(t *testing.T) {
 func TestVersion01AuditEntriesCanBeQueried(t *testing.T) {
 	t.Parallel()
 	ctx, lines := t.Context(), strings.Split(string(file(t, "audit.jsonl")), "\n")
-	server, client := newDynamo()
-	_, err := dynamoaudit.Setup(ctx, client, "audit")
-	noError(t, err)
-	put(t, server, "audit", read[[]json.RawMessage](t, "audit-dynamo.json"))
-	table, err := dynamoaudit.New(client, "audit", dynamoaudit.Config{})
-	noError(t, err)
+	_, table := newAuditTable(t, read[[]json.RawMessage](t, "audit-dynamo.json"))
 	want := func(lines ...string) func([]audit.Entry, error) {
 		list := "[" + strings.Join(lines, ",") + "]"
 		return func(entries []audit.Entry, err error) {
@@ -180,6 +175,18 @@ func newTable(t *testing.T, items []json.RawMessage) (*awstest.Server, store.Sto
 	records, err := dynamo.New(client, "records", dynamo.Config{})
 	noError(t, err)
 	return server, records
+}
+
+// newAuditTable returns an audit trail whose table, "audit", holds items.
+func newAuditTable(t *testing.T, items []json.RawMessage) (*awstest.Server, *dynamoaudit.Table) {
+	t.Helper()
+	server, client := newDynamo()
+	_, err := dynamoaudit.Setup(t.Context(), client, "audit")
+	noError(t, err)
+	put(t, server, "audit", items)
+	table, err := dynamoaudit.New(client, "audit", dynamoaudit.Config{})
+	noError(t, err)
+	return server, table
 }
 
 func newClient(t *testing.T, items []json.RawMessage, cfg dedupe.Config) *dedupe.Client {
