@@ -24,7 +24,8 @@ type sampledService struct {
 	t        *testing.T
 	client   *dedupe.Client
 	recovery dedupe.Recovery
-	log      lockedText
+	records  *memstore.Store
+	log      *lockedText // of the current process
 
 	search       func(id string, age time.Duration) (shown bool, _ error) // for a payment that was made
 	sendsNothing bool                                                     // The other payments make no request.
@@ -38,15 +39,20 @@ type sampledService struct {
 func withSampledService(t *testing.T, test func(*sampledService)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := &sampledService{t: t, paidAt: map[string][]time.Time{}}
+		s := &sampledService{t: t, records: memstore.New(), paidAt: map[string][]time.Time{}}
 		s.search = func(string, time.Duration) (bool, error) { return false, nil }
 		s.recovery = reconcile.Lookup(2*time.Minute, s.find)
-		var err error
-		s.client, err = dedupe.NewClient(memstore.New(),
-			dedupe.Config{ReconcileGroup: "api", Logger: slog.New(slog.NewTextHandler(&s.log, nil))})
-		basetest.Must(t, err)
+		s.restart()
 		test(s)
 	})
+}
+
+func (s *sampledService) restart() {
+	s.log = &lockedText{}
+	client, err := dedupe.NewClient(s.records,
+		dedupe.Config{ReconcileGroup: "api", Logger: slog.New(slog.NewTextHandler(s.log, nil))})
+	basetest.Must(s.t, err)
+	s.client = client
 }
 
 func (s *sampledService) find(_ context.Context, q reconcile.Query) (id string, found bool, err error) {
@@ -115,7 +121,7 @@ func TestBlindLookupPagesInsteadOfResendingUntilItIsRepaired(t *testing.T) {
 		s.payOthers(3)
 		s.retry("paid", 4*time.Hour, false)
 		s.want("paid", 1, true)
-		basetest.WantEqual(t, "logged the cause", strings.Contains(s.log.String(), "finds none of this process"), true)
+		basetest.WantEqual(t, "logged the cause", strings.Contains(s.log.String(), "misses payments that were"), true)
 
 		s.search = func(string, time.Duration) (bool, error) { return true, nil }
 		s.retry("paid", 2*time.Hour, false)
@@ -269,5 +275,100 @@ func TestSampleThatWasFoundEarlierDoesNotVouchForALookupThatHasTurnedBlind(t *te
 		s.search = func(string, time.Duration) (bool, error) { return false, nil }
 		s.retry("paid", 3*time.Hour, false)
 		s.want("paid", 1, true)
+	})
+}
+
+// diagnose runs the service until it has refused to resend the payment id, and then restarts it.
+func (s *sampledService) diagnose(id string) {
+	s.t.Helper()
+	s.payOthers(3)
+	s.retry(id, 70*time.Minute, false)
+	basetest.WantEqual(s.t, "paged", strings.Contains(s.log.String(), "cause=search_lagging"), true)
+	s.restart()
+}
+
+func (s *sampledService) wantStatus(id string, isBlind bool) {
+	s.t.Helper()
+	status, err := dedupe.StatusOf[string](s.t.Context(), s.client, dedupe.Key{Operation: "pay", ID: id})
+	basetest.Must(s.t, err)
+	if status.NeedsOperator != isBlind || status.NextAttemptAt.IsZero() != isBlind ||
+		strings.Contains(status.Reason, "misses payments") != isBlind {
+		s.t.Errorf("%s: got %+v, want a blind lookup: %t", id, status, isBlind)
+	}
+}
+
+func TestNewProcessPagesInsteadOfResendingWhatABlindLookupHasHeld(t *testing.T) {
+	t.Parallel()
+	withSampledService(t, func(s *sampledService) {
+		s.diagnose("paid")
+		s.retry("paid", 4*time.Hour, false)
+		s.want("paid", 1, true)
+		s.wantStatus("paid", true)
+	})
+}
+
+func TestRepairThatFindsOnlyNewPaymentsResendsNoEarlierOne(t *testing.T) {
+	t.Parallel()
+	withSampledService(t, func(s *sampledService) {
+		s.diagnose("paid")
+		repairedAt := time.Now()
+		s.search = func(_ string, age time.Duration) (bool, error) { return age <= time.Since(repairedAt), nil }
+		s.retry("paid", 3*time.Hour, true)
+		s.want("paid", 1, true)
+
+		s.retry("lost", 65*time.Minute, true) // The mark must not outlive its own outcome.
+		basetest.WantEqual(t, "payments of a later lost request", len(s.paidAt["lost"]), 1)
+	})
+}
+
+func TestNewProcessResendsOnceTheSearchShowsTheMissedPayment(t *testing.T) {
+	t.Parallel()
+	withSampledService(t, func(s *sampledService) {
+		s.diagnose("lost")
+		s.retry("lost", 5*time.Hour, false)
+		s.search = func(string, time.Duration) (bool, error) { return true, nil }
+		s.retry("lost", 70*time.Minute, false)
+		s.want("lost", 1, true)
+	})
+}
+
+func TestOutcomeIsMarkedDuringItsWaitOnceTheLookupIsKnownToBeBlind(t *testing.T) {
+	t.Parallel()
+	withSampledService(t, func(s *sampledService) {
+		s.payOthers(3)
+		s.retry("paid-1", 70*time.Minute, false)
+		s.retry("lost", 5*time.Minute, false)
+		s.wantStatus("lost", true)
+		s.restart()
+		s.retry("lost", 10*time.Minute, false)
+		basetest.WantEqual(t, "promised a resend", strings.Contains(s.log.String(), "resend_at"), false)
+		s.wantStatus("lost", true)
+
+		s.search = func(string, time.Duration) (bool, error) { return true, nil }
+		s.retry("lost", 10*time.Minute, false)
+		s.wantStatus("lost", false)
+	})
+}
+
+func TestOutcomeIsMarkedWhenMissingYoungSamplesPage(t *testing.T) {
+	t.Parallel()
+	withSampledService(t, func(s *sampledService) {
+		s.retry("paid", 30*time.Minute, false)
+		s.payOthers(3)
+		s.retry("paid", 35*time.Minute, false)
+		s.restart()
+		s.retry("paid", 2*time.Hour, false)
+		s.want("paid", 1, true)
+	})
+}
+
+func TestVoidIsNeverCalledForTheMissedPayment(t *testing.T) {
+	t.Parallel()
+	withSampledService(t, func(s *sampledService) {
+		s.diagnose("paid")
+		s.recovery, s.searched = reconcile.Void(2*time.Minute, s.find), nil
+		s.retry("paid", 2*time.Hour, false)
+		basetest.WantEqual(t, "payments", len(s.paidAt["paid"]), 1)
+		basetest.WantEqual(t, "voided another", strings.Contains(fmt.Sprint(s.searched), "other"), false)
 	})
 }

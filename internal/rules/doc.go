@@ -13,6 +13,8 @@
 //	outage.go    an operation whose provider stays unavailable
 //	stuck.go     when a retry after a lookup counts as stuck
 //	latency.go   what an operator may do before a request is visible at the provider
+//	blind.go     what follows if a lookup function misses payments that were made
+//	duplicate.go how long a late duplicate keeps a finished record
 //	terminal.go  what a terminal record keeps
 //	erase.go     what an erasure removes from a terminal record
 //

@@ -78,7 +78,7 @@ func NoteHistory(before *store.Record, ev Event, d Decision, now time.Time, reda
 		h.noteResolution(e)
 	case OperatorOverride:
 		h.noteOverride(e)
-	case Exhaust, BeginReconcile, MarkOutboxSent:
+	case Exhaust, BeginReconcile, MarkMissed, MarkOutboxSent, ExtendRetention:
 	}
 	newReasons := d.Next.Attention.Reasons &^ before.Attention.Reasons
 	if d.Outcome == outcome.Exhausted || newReasons&store.AttentionExhausted != 0 {

@@ -15,14 +15,20 @@ const MaxYear = 9999
 // maxPostdating limits how far a date in the future can lengthen a record's life, so that the sum cannot overflow.
 const maxPostdating = 100 * 365 * 24 * time.Hour
 
-// retentionAfterClaim returns the window to store in rec. A request that is dated in the future looks recent until the
-// window has passed after that date, so its record must be kept for just as long, or a duplicate would run again.
-func (m *stateMachine) retentionAfterClaim(rec *store.Record, e Claim) time.Duration {
-	if !e.DatedAt.After(m.now.Add(m.MaxClockSkew)) { // MaxOperationAge already allows for that much.
-		return m.Retention(rec)
+func timeAhead(datedAt, now time.Time) time.Duration { return min(datedAt.Sub(now), maxPostdating) }
+
+// windowIfPostdated returns zero unless datedAt is in the future. Such a request looks recent until the window has
+// passed after that date, so its record must be kept for just as long, or a duplicate would run again.
+func (r Rules) windowIfPostdated(datedAt, now time.Time) time.Duration {
+	if !datedAt.After(now.Add(r.MaxClockSkew)) { // MaxOperationAge already allows for that much.
+		return 0
 	}
-	ahead := min(e.DatedAt.Sub(m.now), maxPostdating).Truncate(time.Millisecond)
-	return max(m.Retention(rec), m.Window.Truncate(time.Millisecond)+ahead)
+	return r.Window.Truncate(time.Millisecond) + timeAhead(datedAt, now).Truncate(time.Millisecond)
+}
+
+// retentionAfterClaim returns the window to store in rec.
+func (m *stateMachine) retentionAfterClaim(rec *store.Record, e Claim) time.Duration {
+	return max(m.Retention(rec), m.windowIfPostdated(e.DatedAt, m.now))
 }
 
 // staysExhausted reports whether the claim must not get a fresh set of attempts for an exhausted record.

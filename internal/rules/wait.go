@@ -53,7 +53,8 @@ func (r Rules) WaitOf(rec *store.Record, now time.Time) Wait {
 // isLookupOnSchedule reports whether rec's outcome is unknown, and its lookups can be expected to settle it.
 func (r Rules) isLookupOnSchedule(rec *store.Record, now time.Time) bool {
 	isUnknown := rec.State == store.StateUnknown || hasStartedStep(rec) && now.After(rec.Lease.LockedUntil)
-	if !isUnknown || !LookupCanResolve(rec, now) || LookupsKeepFailing(rec) || ResendsKeepFailing(rec) {
+	if !isUnknown || !LookupCanResolve(rec, now) || HasBlindLookup(rec) || LookupsKeepFailing(rec) ||
+		ResendsKeepFailing(rec) {
 		return false
 	}
 	dueAt := rec.Reconcile.Until // This is the end of a hold, or of a lookup and the backoff after it.

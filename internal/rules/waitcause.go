@@ -14,6 +14,7 @@ type WaitCause uint8
 // Wait causes, from most to least severe.
 const (
 	CauseUnknownOutcome  WaitCause = iota // The operation may or may not have taken effect.
+	CauseBlindLookup                      // The outcome is unknown, and its lookup function misses known payments.
 	CauseLeaseExpired                     // The worker's lease expired before it recorded an outcome.
 	CauseTerminatedEarly                  // The operation was terminated, but its last request may have paid.
 	CausePartial                          // A step took effect, none is unknown, and the rest need a redelivery.
@@ -72,6 +73,8 @@ func (r Rules) waitCauseOf(rec *store.Record, now time.Time) WaitCause {
 
 func (r Rules) causeOfUnknown(rec *store.Record, now time.Time) WaitCause {
 	switch isPlanned := r.isLookupOnSchedule(rec, now); {
+	case HasBlindLookup(rec):
+		return CauseBlindLookup
 	case isPlanned && IsHeld(rec):
 		return CauseHeld
 	case r.IsTooEarlyToSearch(rec, now) && !now.After(AlertAt(rec, r.SearchableAt(rec))) && !ResendsKeepFailing(rec):

@@ -22,6 +22,25 @@ const HeldHelpText = "The provider's search may still be missing payments. " +
 const laggingSearchWarning = "The provider's search may be lagging, so an empty search result proves nothing. " +
 	"Continue only if the provider has confirmed in another way that the request had no effect."
 
+// BlindLookupHelpText tells an operator what to do about outcomes whose lookup function is known to miss a payment.
+const BlindLookupHelpText = "The lookup function misses payments that were made, so nothing is resent. " +
+	"Follow docs/runbooks.md#the-lookup-finds-nothing, and don't pay by hand, because the lookups continue."
+
+// blindSearchWarning replaces laggingSearchWarning for such an outcome.
+const blindSearchWarning = "The search misses payments that were made, so an empty search result proves nothing, " +
+	"even after a repair. Continue only if the provider's complete list shows that the request had no effect."
+
+// searchWarning returns the reason why an empty search result cannot be trusted for rec, if the record shows one.
+func searchWarning(rec store.Record) string {
+	switch {
+	case rules.HasBlindLookup(&rec):
+		return blindSearchWarning
+	case rules.IsHeld(&rec):
+		return laggingSearchWarning
+	}
+	return ""
+}
+
 // describeSkippedWait says how much of the wait for the search a decision would skip, or returns "" if none.
 func describeSkippedWait(rec store.Record, now time.Time) string {
 	if left := searchLagLeft(rec, now); left > 0 {
@@ -48,7 +67,7 @@ func (b *BulkDecision) addSkippedWaits(now time.Time) {
 }
 
 func searchLagLeft(rec store.Record, now time.Time) time.Duration {
-	if !rules.IsHeld(&rec) {
+	if !rules.IsHeld(&rec) || rules.HasBlindLookup(&rec) {
 		return 0
 	}
 	return searchLagEnd(rec).Sub(now).Round(time.Second)

@@ -65,3 +65,31 @@ func TestDecisionOnAHeldOutcomeWarnsOfTheLagAndSurvivesARenewal(t *testing.T) {
 		})
 	}
 }
+
+func TestOutcomeWithABlindLookupNeedsAnOperatorWhoMustNotTrustTheSearch(t *testing.T) {
+	t.Parallel()
+	withFixture(t, func(t *testing.T, b fixture) {
+		b.timeOutAtSlowBank("a")
+		time.Sleep(3 * time.Hour)
+		dec := triage.Decision{Action: triage.ActionAllowRetry, By: ann}
+		rec := b.hold("a")
+		previewed := must(b.PlanDecision(rec, dec)).Revision
+		missed := rules.Payment{Key: store.Key{Tenant: "another-tenant", Operation: "refund", ID: "b"}, Step: "pay"}
+		rec = must(engine.FromClient(b.Dedupe).ApplyEvent(t.Context(), rec,
+			rules.MarkMissed{Owner: rec.Lease.Owner, Missed: missed}))
+
+		advice := b.Advise(rec)
+		for _, text := range []string{
+			b.StatusText(rec), b.DescribeWait(rec), fmt.Sprint(advice.Text), must(b.PlanDecision(rec, dec)).Warning,
+		} {
+			if !strings.Contains(text, "misses payments") || strings.Contains(text, "Trust an empty search") ||
+				strings.Contains(text, "will be resent") || strings.Contains(text, missed.Key.Tenant) {
+				t.Errorf("got %q, want the cause, and no trust, resend or other key", text)
+			}
+		}
+		dec.Revision = previewed
+		if _, err := b.Decide(t.Context(), rec, dec); err == nil || !advice.IsUrgent() {
+			t.Errorf("got %+v and the error %v, want urgent advice and an outdated preview", advice.Wait, err)
+		}
+	})
+}

@@ -34,7 +34,7 @@ func (c *Client) DescribeSearchTime(rec store.Record) string {
 	switch t := c.SearchableAt(rec); {
 	case c.isTooEarlyToSearch(rec):
 		return "The provider may not show the last request until " + formatTime(t) + ", so search after that time."
-	case rules.IsHeld(&rec): // The preview of a decision has the warning.
+	case searchWarning(rec) != "": // The preview of a decision has the warning.
 		return ""
 	case !t.IsZero():
 		return "Trust an empty search result only if you ran the search after " + formatTime(t) + "."
@@ -74,8 +74,8 @@ func (c *Client) fitAdviceToSearchTime(a *OperatorAdvice, rec store.Record) {
 	if len(a.Suggestions) == 0 || !asksProvider {
 		return
 	}
-	if rules.IsHeld(&rec) && !c.isTooEarlyToSearch(rec) {
-		a.addText(strings.TrimSpace(describeSkippedWait(rec, c.engine().Now()) + " " + laggingSearchWarning))
+	if warning := searchWarning(rec); warning != "" && !c.isTooEarlyToSearch(rec) {
+		a.addText(strings.TrimSpace(describeSkippedWait(rec, c.engine().Now()) + " " + warning))
 		return
 	}
 	a.addText(c.DescribeSearchTime(rec))

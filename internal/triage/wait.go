@@ -12,6 +12,8 @@ import (
 func (c *Client) DescribeWait(rec store.Record) string {
 	const nobody = "needs nobody; "
 	switch w := c.waitOf(rec); {
+	case w.Cause == CauseBlindLookup:
+		return "needs an operator; its lookup misses payments"
 	case rules.ResendsKeepFailing(&rec):
 		return "needs an operator; its resends keep failing"
 	case rules.LookupsKeepFailing(&rec):

@@ -15,7 +15,7 @@ import (
 // retentionEvidence is what the finished records show about the workers' window, which the caller may not know.
 type retentionEvidence struct {
 	shortestWindow time.Duration // among the records that may be in the statement
-	oldestEnd      time.Time     // among the records that have not expired
+	oldestEnd      time.Time     // among the records that are within their window
 }
 
 func (c *statementComparer) noteRetention(rec *store.Record) {
@@ -26,7 +26,8 @@ func (c *statementComparer) noteRetention(rec *store.Record) {
 	if !rec.EndedAt.Before(c.From.Add(-c.MaxLatency)) {
 		r.shortestWindow = min(cmp.Or(r.shortestWindow, rec.Window), rec.Window)
 	}
-	if rec.ExpiresAt.After(c.now) {
+	// A record that only its duplicates have kept says nothing about the others of its age.
+	if rec.ExpiresAt.After(c.now) && rec.EndedAt.Add(rec.Window).After(c.now) {
 		r.oldestEnd = optionaltime.Earliest(r.oldestEnd, rec.EndedAt)
 	}
 }

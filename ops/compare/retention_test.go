@@ -29,6 +29,13 @@ func (d *fixture) payForAMonth(firstWindowDays, lastWindowDays int) {
 	_, _ = d.book(d.t.Context(), store.Record{Key: d.key("gone")}.DownstreamKey("pay", 0))
 }
 
+func (d *fixture) keepForDuplicates(id string) {
+	records := engine.FromClient(d.client.Dedupe).Store()
+	rec := must(records.Load(d.t.Context(), d.key(id)))
+	rec.ExpiresAt = time.Now().AddDate(0, 0, 29).UTC().Truncate(time.Second)
+	must(records.CompareAndSwap(d.t.Context(), rec.Key, store.AtRevision(rec.Revision), rec))
+}
+
 func TestLinesWhoseRecordsMayHaveExpiredAreInconclusive(t *testing.T) {
 	t.Parallel()
 	const expired = "the records of these lines (1 in all) may have expired: line 4"
@@ -44,6 +51,12 @@ func TestLinesWhoseRecordsMayHaveExpiredAreInconclusive(t *testing.T) {
 		}},
 		{"a raised window after the older records are gone", "", func(d *fixture) {
 			d.payForAMonth(29, 45)
+			d.Lines, d.From = d.Lines[1:], d.From.Add(3*time.Hour)
+			d.gap = expired
+		}},
+		{"a raised window, and an older record that its duplicates have kept", "", func(d *fixture) {
+			d.payForAMonth(29, 45)
+			d.keepForDuplicates("before")
 			d.Lines, d.From = d.Lines[1:], d.From.Add(3*time.Hour)
 			d.gap = expired
 		}},

@@ -84,7 +84,7 @@ func (pendingTransaction) Discard(context.Context) {}
 // record.
 //
 // key is the transaction's idempotency key, so it is safe to call SendTx again after any error. If key was already used
-// within the client's Window, nothing is written and the error wraps [outbox.ErrDuplicate], [dedupe.ErrKeyReuse] (if
+// within the client's Window, nothing is committed and the error wraps [outbox.ErrDuplicate], [dedupe.ErrKeyReuse] (if
 // the messages differ in To, Operation, Key, Group or Body) or [dedupe.ErrTerminated]. See [outbox.Stage] and
 // [Store.CompareAndSwapWith] for other errors and limits.
 func SendTx(

@@ -39,6 +39,7 @@ type Record struct {
 	Retrying    bool      `json:"retrying,omitempty"` // the operation needed attention but is now being retried
 
 	NeedsOperator bool `json:"needs_operator,omitempty"` // as in dedupe.Status
+	BlindLookup   bool `json:"blind_lookup,omitempty"`   // the lookup misses payments, so no search can be trusted
 
 	Recovery      string              `json:"recovery,omitempty"` // recovery strategy used by the last claim
 	RecoveryMode  string              `json:"recovery_mode,omitempty"`
@@ -166,6 +167,9 @@ func New(client *triage.Client, rec store.Record) Record {
 	}
 	if v.State == dedupe.StateUnknown {
 		v.ResendAt = advice.NextAttemptAt
+	}
+	if cause == triage.CauseBlindLookup {
+		v.BlindLookup, v.SearchAfter = true, time.Time{}
 	}
 	if v.Recovery != "" {
 		v.RecoveryMode = rec.Recovery.Mode.String()

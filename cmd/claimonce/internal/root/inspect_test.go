@@ -171,6 +171,8 @@ func recordInState(name string, key dedupe.Key) store.Record {
 		rec.Reconcile.Until = now.Add(time.Minute)
 	case "held after an outage":
 		rec.Reconcile = store.ReconcileLease{Owner: "hold", Until: now.Add(time.Minute)}
+	case "lookup misses payments":
+		rec.Reconcile = store.ReconcileLease{MissedKey: otherTenantsKey.StoreID(), MissedStep: "pay"}
 	case "not found yet":
 		rec.Reconcile = store.ReconcileLease{Owner: "hold", Until: now.Add(time.Minute), SearchedAt: now}
 	case "confirming a decline":

@@ -1,0 +1,66 @@
+package rules_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/claimonce/claimonce/dedupe/outcome"
+	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/testkit/basetest"
+	"github.com/claimonce/claimonce/store"
+)
+
+var (
+	missedPayment = rules.Payment{Key: store.Key{Tenant: "other", Operation: "pay", ID: "a"}, Step: "pay"}
+	laterPayment  = rules.Payment{Key: store.Key{Operation: "pay", ID: "b"}, Step: "pay"}
+)
+
+// markedOutcome returns a run whose unknown outcome names missedPayment, and is reserved for a lookup.
+func markedOutcome() *jobRun {
+	r := newJobRun()
+	r.apply(rules.Claim{
+		Owner: "owner", Fingerprint: "digest", Mode: store.RerunUnlessStarted, HandlerKind: store.HandlerCall,
+		MaxLatency: time.Minute,
+	})
+	r.apply(rules.ReleaseClaim{Owner: "owner", Cause: rules.CausePlainError})
+	r.now = r.now.Add(2 * time.Hour)
+	r.apply(rules.MarkMissed{Owner: "owner", Missed: missedPayment})
+	r.apply(rules.Hold{For: time.Minute})
+	r.apply(rules.BeginReconcile{Token: "token", Lease: time.Minute})
+	return r
+}
+
+func TestNotFoundCountsOnlyAfterTheMissedPaymentIsFound(t *testing.T) {
+	t.Parallel()
+	r, notFound := markedOutcome(), rules.Resolve{Token: "token", To: store.StateRetryable}
+	for _, ignored := range []rules.MarkMissed{
+		{Owner: "owner", Missed: laterPayment},
+		{Owner: "owner", Found: laterPayment},
+		{Owner: "another attempt", Found: missedPayment},
+	} {
+		r.apply(ignored)
+		basetest.WantEqual(t, "the named payment", rules.MissedPayment(r.rec), missedPayment)
+	}
+	basetest.WantEqual(t, "not found", r.apply(notFound), outcome.NotAllowed)
+	basetest.WantEqual(t, "wait", r.WaitOf(r.rec, r.now), rules.Wait{Cause: rules.CauseBlindLookup, NeedsOperator: true})
+
+	r.apply(rules.MarkMissed{Owner: "owner", Found: missedPayment, Missed: laterPayment})
+	basetest.WantEqual(t, "not found while another is missed", r.apply(notFound), outcome.NotAllowed)
+	r.apply(rules.MarkMissed{Owner: "owner", Found: laterPayment})
+	basetest.WantEqual(t, "not found", r.apply(notFound), outcome.Applied)
+}
+
+func TestMarkEndsWithTheOutcome(t *testing.T) {
+	t.Parallel()
+	for _, ev := range []rules.Event{
+		rules.Resolve{Token: "token", To: store.StateRetryable, StepTookEffect: true, ProviderID: "id"},
+		rules.Resolve{Token: "token", To: store.StateCompleted, ProviderID: "id"},
+		rules.Resolve{Operator: "ann", To: store.StateRetryable},
+		rules.Resolve{Operator: "ann", To: store.StateTerminated},
+	} {
+		r := markedOutcome()
+		if got := r.apply(ev); got != outcome.Applied || r.rec.Reconcile != (store.ReconcileLease{}) {
+			t.Errorf("%+v: got %v and %+v, want the outcome settled and no mark", ev, got, r.rec.Reconcile)
+		}
+	}
+}
