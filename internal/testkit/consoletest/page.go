@@ -52,6 +52,12 @@ func (p BrowserPage) AsUser(name string) BrowserPage {
 	return p
 }
 
+// Via returns a copy of the page that sends its requests to another console, as a load balancer might.
+func (p BrowserPage) Via(site http.Handler) BrowserPage {
+	p.site = site
+	return p
+}
+
 // Get opens a URL relative to the page.
 func (p BrowserPage) Get(ref string) BrowserPage { return p.SendRequest(http.MethodGet, ref, nil) }
 
