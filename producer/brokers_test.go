@@ -22,13 +22,16 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// enqueueTwiceAndWork gives three tenants the same ten keys, and one group each.
+// enqueueTwiceAndWork gives three tenants the same ten keys, and one group each if the broker keeps order.
 func enqueueTwiceAndWork(t *testing.T, b broker) {
 	t.Helper()
 	var jobs []producer.Job[Invoice]
 	for _, job := range invoices(10) {
 		for _, tenant := range []string{"acme", "globex", "initech"} {
-			job.Operation, job.Tenant, job.Group = "send-invoice", tenant, "customer "+tenant
+			job.Operation, job.Tenant = "send-invoice", tenant
+			if b.isOrdered {
+				job.Group = "customer " + tenant
+			}
 			jobs = append(jobs, job)
 		}
 	}
@@ -48,6 +51,18 @@ func enqueueTwiceAndWork(t *testing.T, b broker) {
 func TestJobsThatAreEnqueuedTwiceRunOnceAndInOrder(t *testing.T) {
 	t.Parallel()
 	onEachBroker(t, enqueueTwiceAndWork)
+}
+
+func TestGroupIsRefusedForAStandardQueue(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		server := awstest.New()
+		b, jobs := newQueue(t, newSQSClient(server), "jobs"), invoices(3)
+		jobs[1].Group = "ann"
+		wantError(t, producer.Enqueue(t.Context(), b.sender, b.to, jobs...),
+			"nothing was enqueued", "2 of 3", "use a FIFO queue", "leave Group empty")
+		basetest.WantEqual(t, "messages", len(server.Messages("jobs")), 0)
+	})
 }
 
 func TestJobThatIsDueLaterRunsOnceIfEnqueuedAgainAfterTheWindow(t *testing.T) {

@@ -38,7 +38,7 @@ type Job[T any] struct {
 	// docs/keys.md#tenants for how a worker reads it.
 	Tenant string
 	// Group makes jobs run in the order in which they were enqueued. It is the message group on a FIFO queue, and the
-	// record key on Kafka. A standard SQS queue keeps no order.
+	// record key on Kafka. A standard SQS queue keeps no order, so Enqueue refuses a Group for one.
 	//
 	// By default, each job has its own group.
 	Group string
