@@ -49,6 +49,30 @@ func (o oldTopic) produce(topic string, partition int32) {
 	basetest.Must(o.t, o.client.ProduceSync(o.t.Context(), record).FirstErr())
 }
 
+// produceRetry writes a retry of the group "old".
+func (o oldTopic) produceRetry(partition int32) {
+	retry := &kgo.Record{Topic: "refunds.retry", Partition: partition, Headers: []kgo.RecordHeader{
+		{Key: deadletter.AttributeGroup, Value: []byte("old")},
+		{Key: deadletter.AttributeDueAt, Value: []byte("2026-01-31T12:00:00.000Z")},
+	}}
+	basetest.Must(o.t, o.client.ProduceSync(o.t.Context(), retry).FirstErr())
+}
+
+// returnNoRecordsFor answers fetches as a broker does when its read from tiered storage times out.
+func (o oldTopic) returnNoRecordsFor(d time.Duration) {
+	until := time.Now().Add(d)
+	o.cluster.ControlKey(kmsg.Fetch.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
+		o.cluster.KeepControl()
+		topic, resp := r.(*kmsg.FetchRequest).Topics[0], r.ResponseKind().(*kmsg.FetchResponse)
+		p := kmsg.NewFetchResponseTopicPartition()
+		p.Partition, p.HighWatermark, p.LastStableOffset = topic.Partitions[0].Partition, 1, 1
+		resp.Topics = []kmsg.FetchResponseTopic{
+			{Topic: topic.Topic, TopicID: topic.TopicID, Partitions: []kmsg.FetchResponseTopicPartition{p}},
+		}
+		return resp, nil, time.Now().Before(until)
+	})
+}
+
 // commit commits an offset for each of the topic's first partitions, with the group's name as its metadata.
 func (o oldTopic) commit(group, topic string, offsets ...int64) {
 	var commits kadm.Offsets
@@ -140,19 +164,34 @@ func TestStartGroupRefusesToCopyUntilTheRetriesHaveRun(t *testing.T) {
 		withOldTopic(t, func(t *testing.T, o oldTopic) {
 			command := o.command + retryTopic + " --copy-from old --yes"
 			o.produce("refunds.retry", 0) // Another program's record must not hide the retries.
-			for range 2 {
-				retry := &kgo.Record{Topic: "refunds.retry", Partition: 1, Headers: []kgo.RecordHeader{
-					{Key: deadletter.AttributeGroup, Value: []byte("old")},
-					{Key: deadletter.AttributeDueAt, Value: []byte("2026-01-31T12:00:00.000Z")},
-				}}
-				basetest.Must(t, o.client.ProduceSync(t.Context(), retry).FirstErr())
-			}
+			o.produceRetry(1)
+			o.produceRetry(1)
 			o.commit("old", "refunds", 1, 1)
 			o.commit("old", "refunds.retry", 0, 1)
 			wantTexts(t, o.exec(command, exitRejected), "a lag of 2 in its retry topic refunds.retry")
 			o.wantOffsets("[]")
 			o.commit("old", "refunds.retry", 1, 2)
 			o.exec(command, 0)
+		})
+	}
+}
+
+func TestStartGroupDoesNotTakeAnEmptyFetchForAnEmptyRetryTopic(t *testing.T) {
+	for _, c := range []struct {
+		slowFor time.Duration
+		exit    int
+		want    string
+	}{
+		{5 * time.Second, exitRejected, "a lag of 1 in its retry topic"},
+		{time.Hour, exitFailed, "the broker returned no records"},
+	} {
+		withOldTopic(t, func(t *testing.T, o oldTopic) {
+			o.produceRetry(0)
+			o.commit("old", "refunds", 3, 3)
+			o.commit("old", "refunds.retry", 0)
+			o.returnNoRecordsFor(c.slowFor)
+			wantTexts(t, o.exec(o.command+" --copy-from old --yes", c.exit), c.want)
+			o.wantOffsets("[]")
 		})
 	}
 }
