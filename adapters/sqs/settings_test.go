@@ -95,6 +95,7 @@ func TestCheckWarnsIfQueueHasNoDeadLetterQueue(t *testing.T) {
 		}
 		for _, want := range []string{
 			"WARN", "no dead-letter queue", "redrive policy or set Config.DeadLetterURL", "queue=work",
+			"so do the messages behind them",
 		} {
 			if got := h.log.String(); !strings.Contains(got, want) {
 				t.Errorf("got log %q, want it to contain %q", got, want)

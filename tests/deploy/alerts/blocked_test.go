@@ -53,3 +53,20 @@ func TestShortOutageAtTheEndOfAnOrderedBatchIsNotALongBurst(t *testing.T) {
 		}
 	})
 }
+
+func TestFIFOGroupThatIsBlockedWithoutADeadLetterQueuePages(t *testing.T) {
+	t.Parallel()
+	rec := record(t, onSQS, scenario{
+		prepare: func(w *harness) {
+			q := newQueueWithSuffix(w.t, ".fifo")
+			q.setRedrivePolicy("")
+			w.broker = q
+			w.runJobs()
+		},
+		begin: func(w *harness) { w.broker.send("ann", `{"tenant":"acme"}`) },
+	}, row{}, 60)
+	wantAlarm(t, rec, failingAlarm, 15)
+	if *promtool != "" {
+		evaluate(t, rec, noPageUntil(warmUp), pages("ClaimonceOperationsFailing", warmUp+3, rec.minutes))
+	}
+}
