@@ -99,6 +99,7 @@ func TestEveryStoredNameIsPinned(t *testing.T) {
 	var pinned []any
 	for _, file := range []string{
 		"v0.1/postgres", "additions/postgres", "additions/postgres-search-lag", "additions/postgres-max-search-lag",
+		"additions/postgres-missed-payment",
 	} {
 		var record any
 		data, err := os.ReadFile("../../tests/compat/" + file + ".json")

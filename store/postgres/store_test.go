@@ -72,6 +72,7 @@ func TestStoredFormatIsReadableAndStable(t *testing.T) {
 	t.Parallel()
 	for _, file := range []string{
 		"v0.1/postgres", "additions/postgres", "additions/postgres-search-lag", "additions/postgres-max-search-lag",
+		"additions/postgres-missed-payment",
 	} {
 		t.Run(file, func(t *testing.T) { checkPinnedRecord(t, "../../tests/compat/"+file+".json") })
 	}
