@@ -74,7 +74,7 @@ func (b *deployingBank) pay(n int) (state dedupe.State, err error) {
 
 func (b *deployingBank) goDown() {
 	b.isDown = true
-	_, _ = b.pay(5)
+	_, _ = b.pay(2)
 }
 
 func notFound(context.Context, reconcile.Query) (string, bool, error) { return "", false, nil }
@@ -84,11 +84,11 @@ func TestPaymentIsWithheldFromAnOutageAndSentAfterIt(t *testing.T) {
 	withDeployingBank(t, func(b *deployingBank) {
 		_, _ = b.pay(20)
 		b.goDown()
-		basetest.WantEqual(t, "searches before the fifth unknown outcome", b.searches.Load(), 0)
+		basetest.WantEqual(t, "searches before the second unknown outcome", b.searches.Load(), 0)
 		state, err := b.pay(20)
 		basetest.WantEqual(t, "state", state, dedupe.StateRetryable)
 		basetest.WantEqual(t, "says why", strings.Contains(err.Error(), "was not sent"), true)
-		basetest.WantEqual(t, "calls", b.calls, 25)
+		basetest.WantEqual(t, "calls", b.calls, 22)
 
 		b.isDown, b.search = false, notFound
 		state, _ = b.do(b.t.Context(), b.payments)
@@ -174,7 +174,7 @@ func TestPaymentIsNotSentIfItsAttemptEndsDuringTheSearch(t *testing.T) {
 		}
 		state, _ := b.do(ctx, 100)
 		basetest.WantEqual(t, "state", state, dedupe.StateRetryable)
-		basetest.WantEqual(t, "calls", b.calls, 5)
+		basetest.WantEqual(t, "calls", b.calls, 2)
 	})
 }
 
@@ -207,7 +207,7 @@ func TestVoidNeverBlocksAKeyThatIsAboutToBeSent(t *testing.T) {
 		b.recovery = reconcile.Void(2*time.Minute, b.find)
 		b.goDown()
 		_, _ = b.pay(5)
-		basetest.WantEqual(t, "calls", b.calls, 10)
+		basetest.WantEqual(t, "calls", b.calls, 7)
 		basetest.WantEqual(t, "searches", b.searches.Load(), 0)
 	})
 }

@@ -15,23 +15,36 @@ func (p *countedProcess) plan(script string) rules.SendPlan {
 }
 
 func (p *countedProcess) searched(plan rules.SendPlan, failed bool) (withhold bool) {
-	return p.counters.Of("pay").Searched(plan, failed, p.now)
+	return p.counters.Of("pay").Searched(plan, failed, p.now, pace)
 }
 
-func TestStepSearchesFirstAfterFiveUnknownOutcomesInARow(t *testing.T) {
+func TestStepSearchesFirstAfterTwoUnknownOutcomesInARow(t *testing.T) {
 	t.Parallel()
 	for script, want := range map[string]rules.SendPlan{
 		"....":       rules.SendAtOnce,
-		"xxxx":       rules.SendAtOnce,
-		"xxxxx":      rules.SendIfSearch,
+		"x":          rules.SendAtOnce,
+		"xx":         rules.SendIfSearch,
 		"xxxxxuuu":   rules.SendIfSearch,
-		"xxxx.xxxx":  rules.SendAtOnce,
+		"x.x":        rules.SendAtOnce,
 		"xxxxx.":     rules.SendAtOnce,
 		"xxxxxd":     rules.SendAtOnce, // A decline is an answer too.
 		"xsssssssss": rules.SendAtOnce, // One payment that always fails is no outage.
 		"fffff":      rules.SendAtOnce, // Another step may use another provider.
 	} {
 		basetest.WantEqual(t, script, new(countedProcess).plan(script), want)
+	}
+}
+
+func TestWithheldPaymentsCountTowardABurst(t *testing.T) {
+	t.Parallel()
+	for isWithheld, want := range map[bool]bool{true: true, false: false} {
+		p := new(countedProcess)
+		p.play("xx")
+		for range 3 {
+			p.searched(p.plan(""), isWithheld)
+			p.play("u")
+		}
+		basetest.WantEqual(t, "a burst", p.play("").IsOpen(), want)
 	}
 }
 
