@@ -29,6 +29,7 @@ type countedProcess struct {
 //	s  the first payment is unknown again z  a success that returns its downstream key
 //	o  a payment of two minutes ago is unknown again
 //	Z  like R, but it returns its downstream key
+//	q  like z, but it sends no request
 //	D  like R, but it is declined         d  a new payment is declined
 //	-  no attempt, but three minutes pass
 func (p *countedProcess) play(script string) rules.Burst {
@@ -58,10 +59,10 @@ func (p *countedProcess) play(script string) rules.Burst {
 		}
 		ended := claimed
 		switch c {
-		case '.', 'R', 'z', 'Z':
+		case '.', 'R', 'z', 'Z', 'q':
 			ended.State, ended.Steps = store.StateCompleted, []store.Step{{Name: "pay/1", State: store.StepCompleted}}
 			ended.Steps[0].ProviderID = "re_1"
-			if c == 'z' || c == 'Z' {
+			if c == 'z' || c == 'Z' || c == 'q' {
 				ended.Steps[0].ProviderID = ended.DownstreamKey("pay/1", 0)
 			}
 		case 'x', 'r':
@@ -76,7 +77,9 @@ func (p *countedProcess) play(script string) rules.Burst {
 		case 'f':
 			ended.State, ended.Steps = store.StateUnknown, []store.Step{{Name: "fee", State: store.StepUnknown}}
 		}
-		attempt := rules.Attempt{Claimed: &claimed, Ended: &ended, Unavailable: c == 'u' || c == 'U'}
+		attempt := rules.Attempt{
+			Claimed: &claimed, Ended: &ended, Unavailable: c == 'u' || c == 'U', SentNoRequest: c == 'q',
+		}
 		p.counters.Count(attempt, p.now, pace)
 	}
 	return p.counters.Of("pay").Burst
@@ -137,6 +140,7 @@ func TestControlsAreTheSuccessesAroundTheEndOfTheBurst(t *testing.T) {
 		"xxxxx-RRRR":     "[] [] [6 7 8]",
 		"xxxxx-RRR-R":    "[] [] [7 8 9]", // An operator's retry replaces a control that stays invisible.
 		"xxxxx.-R--xxxx": "[] [] []",
+		"xxxxxqxqxqx":    "[] [] []", // These payments may have owed nothing.
 	} {
 		b := new(countedProcess).play(script)
 		if got := fmt.Sprint(idsOf(b.During), idsOf(b.After), idsOf(b.Retried)); got != want {
