@@ -9,6 +9,7 @@ import (
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/broker/backlogcheck"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/queue"
@@ -29,6 +30,17 @@ func (e *searchLagEnv) useRetryTopic() {
 	}}
 }
 
+func (e *searchLagEnv) reportNoBacklog() {
+	e.cfg.Source = withCapabilities{e.source, func(caps *queue.Capabilities) {
+		caps.Check = func(ctx context.Context) error {
+			if q := backlogcheck.From(ctx); q != nil {
+				q.NothingWaits = true
+			}
+			return nil
+		}
+	}}
+}
+
 func TestOldMessageWaitsInFull(t *testing.T) {
 	t.Parallel()
 	for _, group := range []string{"", "g"} {
@@ -43,7 +55,7 @@ func TestOldMessageWaitsInFull(t *testing.T) {
 	}
 }
 
-// Commit 840291c8 subtracts QueuedFor from the wait, and may run the lookups during a rolling deploy.
+// A release of format 1.2 subtracts QueuedFor from the wait, and may run the lookups during a rolling deploy.
 func TestOrderedRecordDoesNotShortenAnOlderReconcilersWait(t *testing.T) {
 	t.Parallel()
 	withSearchLag(t, 100, func(e *searchLagEnv) {
@@ -88,6 +100,7 @@ func TestOldMessageDoesNotPageUnlessItsWaitBlocksAGroup(t *testing.T) {
 		"unordered":                 {"", func(*searchLagEnv) {}},
 		"with a retry topic":        {"g", (*searchLagEnv).useRetryTopic},
 		"found by its first lookup": {"g", func(e *searchLagEnv) { e.shows.Store(true) }},
+		"alone in its group":        {"g", (*searchLagEnv).reportNoBacklog},
 	} {
 		withSearchLag(t, 100, func(e *searchLagEnv) {
 			c.prepare(e)

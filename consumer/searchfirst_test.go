@@ -24,21 +24,21 @@ func (e *searchLagEnv) takeBankDown(d time.Duration) {
 	}
 }
 
-func TestShortOutageDelaysOnlyFivePayments(t *testing.T) {
+func TestShortOutageDelaysOnlyTwoPayments(t *testing.T) {
 	t.Parallel()
 	withSearchLag(t, 100, func(e *searchLagEnv) {
 		e.takeBankDown(30 * time.Second)
 		_, stop := e.start(e.cfg)
 		defer stop()
 		elapse(90 * time.Second)
-		e.want(30, 5, 0)
+		e.want(30, 2, 0)
 		wantLines(t, &e.log, "alert=", 0)
 	})
 }
 
 func TestBatchWithholdsAPaymentOnlyIfItHasReceivesToSpare(t *testing.T) {
 	t.Parallel()
-	for limit, wantCalls := range map[int]int64{5: 10, 100: 5} {
+	for limit, wantCalls := range map[int]int64{5: 10, 100: 2} {
 		withSearchLag(t, limit, func(e *searchLagEnv) {
 			e.takeBankDown(10 * time.Second)
 			e.cfg.Operation, e.cfg.Store = refundKey.Operation, e.records
@@ -59,7 +59,7 @@ func TestBatchWithholdsAPaymentOnlyIfItHasReceivesToSpare(t *testing.T) {
 // A shutdown would use the last receive of a payment that the worker had withheld.
 func TestWorkerWithholdsAPaymentOnlyIfItHasTwoMoreReceives(t *testing.T) {
 	t.Parallel()
-	for limit, wantCalls := range map[int]int64{2: 20, 3: 5} {
+	for limit, wantCalls := range map[int]int64{2: 20, 3: 2} {
 		withSearchLag(t, limit, func(e *searchLagEnv) {
 			e.takeBankDown(30 * time.Second)
 			e.runFor(19*time.Second + time.Second/2)

@@ -247,7 +247,7 @@ func TestOnePaymentThatKeepsEndingUnknownPagesWithinThreeHours(t *testing.T) {
 		"unordered":     {100, "", false, 140 * time.Minute},
 		"few receives":  {3, "", false, 140 * time.Minute},
 		"after a burst": {100, "", true, 140 * time.Minute},
-		"ordered":       {100, "g", false, 80 * time.Minute},
+		"ordered":       {100, "g", false, 140 * time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -213,6 +213,7 @@ func TestWaitsThatEndTogetherShareOneSearchForASample(t *testing.T) {
 		for range 2 {
 			for _, id := range []string{"lost-1", "lost-2", "lost-3"} {
 				s.do(id)
+				s.do("after " + id) // Two unknown outcomes in a row would cause a search before sending.
 			}
 			time.Sleep(65 * time.Minute)
 		}

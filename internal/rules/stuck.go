@@ -33,16 +33,13 @@ func wasRetriedByOperator(rec *store.Record) bool {
 }
 
 // KeepsEndingUnknown reports whether rec's resends have ended with unknown outcomes too, so that another wait for the
-// search should not postpone its alert. A busy queue often loses two requests in a row, so that takes two resends, or
-// one if rec blocks a group. The time shows that the attempts were resends, rather than retries after a refusal.
+// search should not postpone its alert. A busy queue often loses two requests in a row, so that takes two resends.
+// The time shows that the attempts were resends, rather than retries after a refusal.
 func KeepsEndingUnknown(rec *store.Record, maxSearchLag time.Duration) bool {
-	resends := 2
-	if IsOrdered(rec) {
-		resends = 1
-	}
+	const resends = 2
 	step, _ := rec.InterruptedStep()
 	return awaitsSearch(rec) && !IsDeclineUnconfirmed(rec) && rec.Retry.Attempt > resends &&
-		rec.Lease.ClaimedAt.Sub(step.StartedAt) > time.Duration(resends)*maxSearchLag
+		rec.Lease.ClaimedAt.Sub(step.StartedAt) > resends*maxSearchLag
 }
 
 // RetryStuckAt returns the end of the grace period for a record that [IsRetryingAfterLookup].

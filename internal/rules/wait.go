@@ -30,8 +30,8 @@ type Wait struct {
 	NextAttemptAt time.Time
 }
 
-// IsUrgent reports whether an operator is needed and can act now, rather than once a search can be trusted.
-func (w Wait) IsUrgent() bool { return w.NeedsOperator && w.Cause.NeedsAttention() }
+// IsUrgent reports whether an operator may be needed and can act now, rather than once a search can be trusted.
+func (w Wait) IsUrgent() bool { return !w.IsPlanned && w.Cause.NeedsAttention() }
 
 // WaitOf returns what rec is waiting for.
 func (r Rules) WaitOf(rec *store.Record, now time.Time) Wait {
@@ -39,6 +39,10 @@ func (r Rules) WaitOf(rec *store.Record, now time.Time) Wait {
 	switch {
 	case r.isLookupOnSchedule(rec, now):
 		w.IsPlanned, w.NextAttemptAt = true, r.expectedResendAt(rec)
+	// The message returns at a time that was chosen before the decision, which is usually that of the next lookup.
+	case awaitsOperatorsRetry(rec) && w.Cause != CauseExhausted:
+		w.NeedsOperator = w.Cause.NeedsAttention() && now.Sub(rec.DecidedAt) > MaxLookupInterval
+		return w
 	case awaitsAllowedRetry(rec) && w.Cause != CauseExhausted:
 		w.IsPlanned = IsRetryingAfterLookup(rec) && now.Before(RetryStuckAt(rec))
 		w.NextAttemptAt = messageExpectedBy(rec)
@@ -93,8 +97,13 @@ func (r Rules) expectedResendAt(rec *store.Record) time.Time {
 	return ResendAt(rec, searchableAt, rec.Reconcile.MaxSearchLag)
 }
 
-// awaitsAllowedRetry reports whether a lookup or an operator has settled rec's unknown outcome, and no attempt has run
-// since.
+// awaitsOperatorsRetry reports whether an operator has let rec continue, and no attempt has run since.
+func awaitsOperatorsRetry(rec *store.Record) bool {
+	return rec.State == store.StateRetryable && rec.Retry.FirstAttemptAt.IsZero() &&
+		!rec.DecidedAt.IsZero() && !rec.DecidedAt.Before(rec.Lease.ClaimedAt)
+}
+
+// awaitsAllowedRetry reports whether rec's unknown outcome has been settled, and no attempt has run since.
 func awaitsAllowedRetry(rec *store.Record) bool {
 	return rec.State == store.StateRetryable && rec.Retry.FirstAttemptAt.IsZero() &&
 		rec.Attention.Reasons&store.AttentionUnknown != 0 && rec.Recovery.MaxLatency > 0
@@ -103,14 +112,11 @@ func awaitsAllowedRetry(rec *store.Record) bool {
 // messageExpectedBy returns when the message of a settled outcome should have returned, or the zero time if rec doesn't
 // show that. A worker delays the message until the next lookup or, if it has few receives left, until the resend.
 func messageExpectedBy(rec *store.Record) time.Time {
-	var at time.Time
+	at := rec.Attention.At
 	for _, e := range rec.History {
 		if e.At.After(rec.Lease.ClaimedAt) {
 			at = optionaltime.Latest(at, e.Until)
 		}
-	}
-	if !wasRetriedByOperator(rec) { // Unlike a lookup, an operator's decision comes at no time that the worker knew.
-		at = optionaltime.Latest(at, rec.Attention.At)
 	}
 	if at.IsZero() || rec.Role != store.RolePerform {
 		return time.Time{}

@@ -58,7 +58,8 @@ func TestWaitSaysWhetherAnOperatorIsNeededAndShowsOnlyKnownTimes(t *testing.T) {
 		"last lookup":         {reserved, 70 * m, 0, true, false},
 		"cleared":             {cleared, 70 * m, 72 * m, true, false},
 		"message is overdue":  {cleared, 81 * m, 0, false, true},
-		"allowed by operator": {allowed, 10 * m, 72 * m, false, true},
+		"allowed by operator": {allowed, 10 * m, 0, false, false},
+		"allowed long ago":    {allowed, 26 * m, 0, false, true},
 		"older writer": {
 			with(unknown, func(r *store.Record) { r.Reconcile.MaxSearchLag = 0 }), 2 * m, 0, true, false,
 		},

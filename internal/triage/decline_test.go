@@ -79,3 +79,22 @@ func TestHistorySaysHowTheWaitOfADeclineEnded(t *testing.T) {
 		})
 	}
 }
+
+func TestDeclineAfterAnUnknownOutcomeUnderSameKeyLeadsWithLettingItStand(t *testing.T) {
+	t.Parallel()
+	withFixture(t, func(t *testing.T, b fixture) {
+		for _, err := range []error{errors.New("status 503"), dedupe.Permanent(errors.New("closed"))} {
+			b.attempt(job("a"), dedupe.SameKey(24*time.Hour), failsInStep(err))
+		}
+		rec := b.load("a")
+		advice := b.Advise(rec)
+		for _, text := range []string{b.StatusText(rec), b.DescribeWait(rec), advice.Text[0]} {
+			if !strings.Contains(text, "declined") || strings.Contains(text, "exhausted") {
+				t.Errorf("got %q, want a decline", text)
+			}
+		}
+		if first := advice.Suggestions[0]; first.Action != triage.ActionAllowRetry || !advice.NeedsOperator {
+			t.Errorf("got %+v, want an operator who lets the decline stand", advice)
+		}
+	})
+}

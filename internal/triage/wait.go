@@ -14,6 +14,8 @@ func (c *Client) DescribeWait(rec store.Record) string {
 	switch w := c.waitOf(rec); {
 	case w.Cause == CauseBlindLookup:
 		return "needs an operator; its lookup misses payments"
+	case IsStuckOnDecline(rec):
+		return "needs an operator; declined after unknown outcome"
 	case rules.ResendsKeepFailing(&rec):
 		return "needs an operator; its resends keep failing"
 	case rules.LookupsKeepFailing(&rec):

@@ -155,6 +155,11 @@ func recordInState(name string, key dedupe.Key) store.Record {
 	case "attempts exhausted":
 		rec.Attention.Reasons = store.AttentionExhausted
 		rec.State, rec.UnknownEffect = store.StateRetryable, store.UnknownEffectOpen
+	case "retry declined":
+		rec.Attention.Reasons, rec.Recovery.Mode = store.AttentionExhausted, store.Rerun
+		rec.State, rec.UnknownEffect = store.StateRetryable, store.UnknownEffectOpen
+		rec.Downstream.KeyExpiresAt = now.Add(time.Hour)
+		rec.Steps = []store.Step{{Name: "pay", State: store.StepUnknown, StartedAt: now, DeclineReason: "closed"}}
 	case "unavailable for hours":
 		rec.Attention.Reasons = store.AttentionUnavailable
 		rec.Retry = store.Retry{FirstAttemptAt: now, UnavailableSince: now.Add(-5 * time.Hour)}
