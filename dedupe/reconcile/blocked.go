@@ -22,26 +22,22 @@ func (r *Reconciler) reportIfBlocking(ctx context.Context, rec store.Record) {
 	if op == nil {
 		return
 	}
-	t := op.burstTracker(rec)
-	op.engine.LoadBursts(ctx, t) // Another process may have had a success.
+	op.outages(rec).Refresh(ctx) // Another process may have had a success.
 	if op.isBlocking(ctx, rec) {
-		op.reportOfBurst(ctx, t, Event{Kind: KindLongBurst})
+		op.reportOutage(ctx, rec, Event{Kind: KindLongBurst})
 	}
 }
 
-// isBlocking reports whether messages may be waiting behind rec, and no call has succeeded since its burst ended over
-// longBurst ago. With nothing to send, the lack of a success says nothing about the provider. isBlocking asks the
-// source at most once a minute. It doesn't ask while a probe is pending, whose result will show if the outage lasts.
+// isBlocking reports whether messages may be waiting behind rec, and no call has succeeded for a while since its burst.
+// With nothing to send, that would say nothing about the provider. isBlocking asks the source at most once a minute.
 func (r *operationReconciler) isBlocking(ctx context.Context, rec store.Record) bool {
-	b, _ := r.burstOf(rec)
-	if !rules.IsOrdered(&rec) || !b.Includes(&rec, r.engine.Pace()) || !b.AwaitsSuccess() ||
-		r.engine.Now().Sub(b.Last) <= longBurst || len(b.Probes) > 0 {
+	if !rules.IsOrdered(&rec) || !r.outages(rec).IsSilent(&rec) {
 		return false
 	}
 	if r.mayHaveBacklog == nil {
 		return true
 	}
-	return r.burstTracker(rec).Due("backlog") && r.mayHaveBacklog(ctx, r.countWaitingOutcomes())
+	return r.outages(rec).Due("backlog") && r.mayHaveBacklog(ctx, r.countWaitingOutcomes())
 }
 
 // countWaitingOutcomes returns how many records wait for a lookup, or for the redelivery after one. If they have not

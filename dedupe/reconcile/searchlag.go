@@ -24,8 +24,7 @@ func (r *operationReconciler) maxSearchLag() time.Duration {
 func (r *operationReconciler) resendAt(rec store.Record) time.Time {
 	lag := r.maxSearchLag()
 	at := rules.ResendAt(&rec, r.earliestLookupAt(rec), lag)
-	b, _ := r.burstOf(rec)
-	return optionaltime.Latest(at, b.ResendAfterOutage(&rec, lag))
+	return optionaltime.Latest(at, r.outages(rec).ResendAfterOutage(&rec, lag))
 }
 
 // nextSearchAt returns the first search after t for a record that is waiting out its MaxSearchLag.

@@ -9,8 +9,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file stores checkpoints, the records through which processes share a reconciler's scan position or a burst of
-// unknown outcomes. A checkpoint is stored as a completed operation whose result is the encoded state.
+// This file stores checkpoints, the records through which processes share a reconciler's scan position or news of an
+// outage. A checkpoint is stored as a completed operation whose result is the encoded state.
 
 // CheckpointFingerprint is the fingerprint of every checkpoint. It is also the prefix of their keys.
 const CheckpointFingerprint = "~checkpoint"
@@ -48,4 +48,11 @@ func (eng *Engine) NextCheckpoint(last store.Record, state []byte) (store.Record
 		Recovery:  store.Recovery{Mode: store.Rerun},
 		Lease:     store.Lease{ClaimedAt: now},
 	}, expect
+}
+
+// SaveCheckpoint replaces the state in the checkpoint last.
+func (eng *Engine) SaveCheckpoint(ctx context.Context, last store.Record, state []byte) error {
+	rec, expect := eng.NextCheckpoint(last, state)
+	_, err := eng.store.CompareAndSwap(ctx, last.Key, expect, rec)
+	return err
 }

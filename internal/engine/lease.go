@@ -104,10 +104,10 @@ func (op *Operation) extendLease(ctx context.Context, ev rules.Event, waitToRetr
 func (op *Operation) renewLease(ctx context.Context, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if err := op.writeLock.lock(ctx); err != nil {
+	if err := op.writeLock.Lock(ctx); err != nil {
 		return err
 	}
-	defer op.writeLock.unlock()
+	defer op.writeLock.Unlock()
 	return op.extendLease(ctx, rules.RenewLease{Owner: op.owner, StepOutcomes: op.unsavedSteps}, noRetry)
 }
 

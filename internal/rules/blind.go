@@ -51,7 +51,7 @@ func MissedPayment(rec *store.Record) Payment {
 
 // markMissed ignores any reconciler's lease, so that a "not found" which is about to be written ends in a conflict.
 func (m *stateMachine) markMissed(e MarkMissed) Decision {
-	if m.isRecordAbsent() || !awaitsSearch(m.rec) || !m.isOwner(e.Owner) {
+	if m.isRecordAbsent() || !AwaitsSearch(m.rec) || !m.isOwner(e.Owner) {
 		return m.reject(rejectNotSearching)
 	}
 	// The first payment stays named until it is found, because a later one could date from after a repair.

@@ -53,7 +53,7 @@ func (m *stateMachine) escalateDecline(next *store.Record, e FailPermanently) De
 //   - The step gave up. It won't run again, so its callback could never notify the customer.
 //   - The message is ordered, and would block its group for a second MaxSearchLag.
 func lookupMayConfirmDecline(rec *store.Record, e FailPermanently) bool {
-	return declinedWhileInDoubt(rec) && usesSearch(rec) &&
+	return declinedWhileInDoubt(rec) && UsesSearch(rec) &&
 		!wasRetriedByOperator(rec) && !e.Guessed && !e.GivesUp && !IsOrdered(rec)
 }
 

@@ -120,36 +120,3 @@ func TestOnlyAnOperatorMayRecordThatADeclinedStepWasPaid(t *testing.T) {
 		}
 	}
 }
-
-func TestBurstHoldsADeclineOnlyWhileEvidenceCanCome(t *testing.T) {
-	t.Parallel()
-	type burst = rules.Burst
-	for name, c := range map[string]struct {
-		burst burst
-		want  rules.Verdict
-	}{
-		"the search misses a success": {burst{Last: minute(10), Retried: controlAt(80)}, rules.Doubt},
-		"calls are failing":           {burst{Last: minute(139)}, rules.Doubt},
-		"another payment is probing":  {burst{Last: minute(10), Probes: []time.Time{minute(139)}}, rules.Doubt},
-		"every probe was declined":    {burst{Last: minute(10), Probes: []time.Time{minute(70)}}, rules.Believe},
-	} {
-		if got, _ := withFailedAt(c.burst).Judge(unconfirmedDecline(t), minute(140), pace); got != c.want {
-			t.Errorf("%s: got verdict %d, want %d", name, got, c.want)
-		}
-	}
-}
-
-func TestDeclinedProbeIsNotAFailedProbe(t *testing.T) {
-	t.Parallel()
-	claimed := retryAfterEmptyLookup(t)
-	for ended, wantFailure := range map[*store.Record]bool{
-		unconfirmedDecline(t): false,
-		mustWrite(t, claimed, rules.ReleaseClaim{Owner: "retry"}, minute(70)): true,
-	} {
-		counters := rules.BurstCounters{key.Operation: {Burst: rules.Burst{Since: noon, Last: noon, FailedAt: noon}}}
-		counters.Count(rules.Attempt{Claimed: claimed, Ended: ended}, minute(70), pace)
-		if b := counters.Of(key.Operation).Burst; b.FailedAt.After(noon) != wantFailure {
-			t.Errorf("got the burst %+v, want a new failure: %v", b, wantFailure)
-		}
-	}
-}

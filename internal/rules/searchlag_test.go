@@ -29,41 +29,6 @@ func TestEveryPaymentThatNeedsASearchWaitsInFull(t *testing.T) {
 	}
 }
 
-func TestOnlyACompleteOutageProlongsTheWait(t *testing.T) {
-	t.Parallel()
-	type burst = rules.Burst
-	for name, c := range map[string]struct {
-		burst   burst
-		ordered bool
-		want    time.Time
-	}{
-		"the first call": {burst: burst{Since: noon, Last: minute(90)}, want: minute(150)},
-		"a later call":   {burst: burst{Since: minute(-90), Last: minute(90)}, want: minute(153)},
-		"ordered":        {burst: burst{Since: noon, Last: minute(90)}, ordered: true, want: minute(150)},
-		"a success after its end": {
-			burst: burst{Since: noon, Last: minute(90), Recent: controlAt(91)[0]}, want: minute(150),
-		},
-		"a success before the call": {
-			burst: burst{Since: minute(-90), Last: minute(90), During: controlAt(-5)}, want: minute(153),
-		},
-
-		"no burst":              {},
-		"an earlier burst":      {burst: burst{Since: minute(-9), Last: minute(-2)}},
-		"one stalled retry":     {burst: burst{Since: minute(30), Last: minute(30)}},
-		"the search caught up":  {burst: burst{Since: noon, Last: minute(90), Cleared: minute(95)}},
-		"some calls succeed":    {burst: burst{Since: noon, Last: minute(90), During: controlAt(5)}},
-		"another bank succeeds": {burst: burst{Since: noon, Last: minute(90), Recent: controlAt(80)[0]}},
-	} {
-		rec := unknownAtNoon(t)
-		if c.ordered {
-			rec.Recovery.QueuedFor = time.Millisecond
-		}
-		if got := c.burst.ResendAfterOutage(rec, time.Hour); !got.Equal(c.want) {
-			t.Errorf("%s: got %v, want %v", name, got, c.want)
-		}
-	}
-}
-
 func TestSearchesThinOutDuringTheWait(t *testing.T) {
 	t.Parallel()
 	var got []int
@@ -89,12 +54,5 @@ func TestOnlyOneReconcilerRenewsAWait(t *testing.T) {
 	burst := rules.Hold{For: time.Minute, LastSearch: renewed.Reconcile.SearchedAt}
 	if rules.AwaitsSearchLag(mustWrite(t, renewed, burst, minute(64))) {
 		t.Error("a burst's hold looks like a deadline")
-	}
-}
-
-func TestBurstIsJudgedAgainSoonAfterTheWait(t *testing.T) {
-	t.Parallel()
-	if got := (rules.Burst{Last: noon}).HoldTime(minute(63), time.Hour, pace); got != time.Minute {
-		t.Errorf("got a hold of %v, want a minute", got)
 	}
 }

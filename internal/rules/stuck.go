@@ -38,7 +38,7 @@ func wasRetriedByOperator(rec *store.Record) bool {
 func KeepsEndingUnknown(rec *store.Record, maxSearchLag time.Duration) bool {
 	const resends = 2
 	step, _ := rec.InterruptedStep()
-	return awaitsSearch(rec) && !IsDeclineUnconfirmed(rec) && rec.Retry.Attempt > resends &&
+	return AwaitsSearch(rec) && !IsDeclineUnconfirmed(rec) && rec.Retry.Attempt > resends &&
 		rec.Lease.ClaimedAt.Sub(step.StartedAt) > resends*maxSearchLag
 }
 

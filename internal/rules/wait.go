@@ -91,7 +91,7 @@ func (r Rules) expectedResendAt(rec *store.Record) time.Time {
 		return time.Time{}
 	case AwaitsSearchLag(rec):
 		return rec.Reconcile.Until
-	case IsHeld(rec), searchableAt.IsZero(), rec.Reconcile.MaxSearchLag == 0: // A burst's hold has no known end.
+	case IsHeld(rec), searchableAt.IsZero(), rec.Reconcile.MaxSearchLag == 0: // Such a hold has no known end.
 		return time.Time{}
 	}
 	return ResendAt(rec, searchableAt, rec.Reconcile.MaxSearchLag)

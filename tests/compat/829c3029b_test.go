@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/outage"
 	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 	"github.com/claimonce/claimonce/ops/audit"
 )
@@ -77,7 +77,7 @@ func TestBurstOf829c3029bOpensWhole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rec, err := openPayouts(t, "829c3029b/burst.json").records.Load(t.Context(), payoutKey(burstRecordID))
 		noError(t, err)
-		var bursts rules.Bursts
+		var bursts outage.Bursts
 		noError(t, json.Unmarshal(rec.Result.Body, &bursts))
 		if got := len(bursts["pay"].Declined); got != 2 {
 			t.Errorf("got %d declined probes, want 2", got)

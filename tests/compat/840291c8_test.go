@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/outage"
 	"github.com/claimonce/claimonce/internal/testkit/testdiff"
 )
 
@@ -89,7 +89,7 @@ func TestBurstOf840291c8HoldsItsPayoutsUntilTheSearchCatchesUp(t *testing.T) {
 func TestEveryStageOfABurstOf840291c8OpensWhole(t *testing.T) {
 	t.Parallel()
 	const path = "840291c8/burst-stages.json"
-	rewritten, err := json.Marshal(readPinned[[]rules.Bursts](t, path))
+	rewritten, err := json.Marshal(readPinned[[]outage.Bursts](t, path))
 	noError(t, err)
 	var got any
 	noError(t, json.Unmarshal(rewritten, &got))

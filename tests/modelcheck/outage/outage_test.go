@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/outage"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
@@ -19,7 +20,7 @@ const (
 var start = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // A judge is the decision under test, or a mutant of it.
-type judge func(rules.Burst, *store.Record, time.Time, rules.Pace) (rules.Verdict, []rules.Control)
+type judge func(outage.Burst, *store.Record, time.Time, rules.Pace) (outage.Verdict, []outage.Control)
 
 type stage uint8
 
@@ -69,7 +70,7 @@ func (w *world) call(id string, createdAt time.Time, retried bool) (succeeded bo
 	if succeeded = w.up || id == healthy; succeeded {
 		ended.State, ended.Steps[0].State = store.StateCompleted, store.StepCompleted
 	}
-	rules.BurstCounters{"pay": &w.counter}.Count(rules.Attempt{Claimed: &claimed, Ended: &ended}, w.now, pace)
+	outage.BurstCounters{"pay": &w.counter}.Count(outage.Attempt{Claimed: &claimed, Ended: &ended}, w.now, pace)
 	return succeeded
 }
 
@@ -93,7 +94,7 @@ func (w *world) lookUp(decide judge, i int, hasPaid bool) {
 	rec := recordOf("", start, p.calledAt, p.retried)
 	verdict, controls := decide(w.counter.Burst, &rec, w.now, pace)
 	for {
-		shown := slices.IndexFunc(controls, func(c rules.Control) bool { return w.caughtUp || c.Key.ID == healthy })
+		shown := slices.IndexFunc(controls, func(c outage.Control) bool { return w.caughtUp || c.Key.ID == healthy })
 		if shown < 0 {
 			break
 		}
@@ -104,16 +105,16 @@ func (w *world) lookUp(decide judge, i int, hasPaid bool) {
 	case hasPaid && w.caughtUp:
 		p.stage = done
 		return
-	case verdict == rules.Doubt:
+	case verdict == outage.Doubt:
 		return
-	case verdict == rules.Believe && !w.caughtUp:
+	case verdict == outage.Believe && !w.caughtUp:
 		w.broken = "a frozen search was believed"
-	case verdict == rules.Probe && w.now.Sub(w.lastProbe) < 2*time.Minute:
+	case verdict == outage.Probe && w.now.Sub(w.lastProbe) < 2*time.Minute:
 		w.broken = "two probes were released within two minutes"
-	case verdict == rules.Probe && w.sawLaggingCall && !w.caughtUp:
+	case verdict == outage.Probe && w.sawLaggingCall && !w.caughtUp:
 		w.broken = "a probe was released although the search misses the last one"
 	}
-	if p.stage = released; verdict == rules.Probe {
+	if p.stage = released; verdict == outage.Probe {
 		w.counter.Burst, w.lastProbe = w.counter.Burst.WithProbe(w.now, pace), w.now
 	}
 }
@@ -206,7 +207,7 @@ func TestOnlyAProbeIsRetriedBeforeTheSearchHasCaughtUp(t *testing.T) {
 	if testing.Short() {
 		rounds = 3
 	}
-	states, bad := explore(rules.Burst.Judge, rounds)
+	states, bad := explore(outage.Burst.Judge, rounds)
 	if bad != nil {
 		t.Fatalf("%s after %q", bad.broken, bad.moves)
 	}
@@ -215,14 +216,14 @@ func TestOnlyAProbeIsRetriedBeforeTheSearchHasCaughtUp(t *testing.T) {
 
 func TestModelCatchesWeakerRules(t *testing.T) {
 	t.Parallel()
-	for name, weaken := range map[string]func(*rules.Burst){
-		"no holds":                 func(b *rules.Burst) { *b = rules.Burst{} },
-		"a healthy bank may vouch": func(b *rules.Burst) { b.Cleared = b.Shown },
-		"probes are not limited":   func(b *rules.Burst) { b.Probes = nil },
-		"a probe is no control":    func(b *rules.Burst) { b.Retried = nil },
-		"holds never end":          func(b *rules.Burst) { b.Last = b.Last.Add(time.Hour) },
+	for name, weaken := range map[string]func(*outage.Burst){
+		"no holds":                 func(b *outage.Burst) { *b = outage.Burst{} },
+		"a healthy bank may vouch": func(b *outage.Burst) { b.Cleared = b.Shown },
+		"probes are not limited":   func(b *outage.Burst) { b.Probes = nil },
+		"a probe is no control":    func(b *outage.Burst) { b.Retried = nil },
+		"holds never end":          func(b *outage.Burst) { b.Last = b.Last.Add(time.Hour) },
 	} {
-		mutant := func(b rules.Burst, rec *store.Record, now time.Time, p rules.Pace) (rules.Verdict, []rules.Control) {
+		mutant := func(b outage.Burst, rec *store.Record, now time.Time, p rules.Pace) (outage.Verdict, []outage.Control) {
 			weaken(&b)
 			return b.Judge(rec, now, p)
 		}

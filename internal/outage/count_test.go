@@ -1,4 +1,4 @@
-package rules_test
+package outage_test
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/outage"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
@@ -16,7 +17,7 @@ import (
 
 // A countedProcess feeds attempts to a counter, a second apart.
 type countedProcess struct {
-	counters rules.BurstCounters
+	counters outage.BurstCounters
 	now      time.Time
 	attempts int
 }
@@ -32,9 +33,9 @@ type countedProcess struct {
 //	q  like z, but it sends no request
 //	D  like R, but it is declined         d  a new payment is declined
 //	-  no attempt, but three minutes pass
-func (p *countedProcess) play(script string) rules.Burst {
+func (p *countedProcess) play(script string) outage.Burst {
 	if p.counters == nil {
-		p.counters, p.now = rules.BurstCounters{}, cmp.Or(p.now, noon)
+		p.counters, p.now = outage.BurstCounters{}, cmp.Or(p.now, noon)
 	}
 	for _, c := range script {
 		if p.now = p.now.Add(time.Second); c == '-' {
@@ -77,7 +78,7 @@ func (p *countedProcess) play(script string) rules.Burst {
 		case 'f':
 			ended.State, ended.Steps = store.StateUnknown, []store.Step{{Name: "fee", State: store.StepUnknown}}
 		}
-		attempt := rules.Attempt{
+		attempt := outage.Attempt{
 			Claimed: &claimed, Ended: &ended, Unavailable: c == 'u' || c == 'U', SentNoRequest: c == 'q',
 		}
 		p.counters.Count(attempt, p.now, pace)
@@ -149,7 +150,7 @@ func TestControlsAreTheSuccessesAroundTheEndOfTheBurst(t *testing.T) {
 	}
 }
 
-func idsOf(controls []rules.Control) (ids []string) {
+func idsOf(controls []outage.Control) (ids []string) {
 	for _, c := range controls {
 		ids = append(ids, c.Key.ID)
 	}
@@ -185,12 +186,12 @@ func TestClearedBurstResumesOnlyIfManyCallsFailAgain(t *testing.T) {
 
 func TestSearchIsBelievedOnceFiveProbesInARowAreDeclined(t *testing.T) {
 	t.Parallel()
-	for script, want := range map[string]rules.Verdict{
-		"xxxxx-DDDD-":   rules.Probe,
-		"xxxxx-DDDDD":   rules.Believe,
-		"fffff-DDDDD":   rules.Believe, // The other step's burst holds the payments.
-		"xxxxx-ddddd-":  rules.Probe,
-		"xxxxx-DDDrDD-": rules.Probe, // The provider has failed again.
+	for script, want := range map[string]outage.Verdict{
+		"xxxxx-DDDD-":   outage.Probe,
+		"xxxxx-DDDDD":   outage.Believe,
+		"fffff-DDDDD":   outage.Believe, // The other step's burst holds the payments.
+		"xxxxx-ddddd-":  outage.Probe,
+		"xxxxx-DDDrDD-": outage.Probe, // The provider has failed again.
 	} {
 		p, rec := new(countedProcess), unknownAtNoon(t)
 		p.play(script)
@@ -223,7 +224,7 @@ func TestSharedRecordOfFormat11OpensWhole(t *testing.T) {
 	const stored = `{"pay":{"since":` + at + `,"last":` + at + `,"failed_at":` + at + `,"during":[` + control +
 		`],"after":[` + control + `],"retried":[` + control + `],"recent":` + control + `,"shown_during":` + at +
 		`,"shown":` + at + `,"cleared":` + at + `,"refuted":[` + at + `],"probes":[` + at + `],"has_ids":true}}`
-	var bursts rules.Bursts
+	var bursts outage.Bursts
 	basetest.Must(t, json.Unmarshal([]byte(stored), &bursts))
 	written, err := json.Marshal(bursts)
 	basetest.Must(t, err)

@@ -1,15 +1,16 @@
-package rules
+package outage
 
 import (
 	"slices"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/std/optionaltime"
 	"github.com/claimonce/claimonce/store"
 )
 
 // This file describes a burst of unknown outcomes, and the evidence that the provider's search has caught up with it.
-// burstcount.go notices a burst, and hold.go decides what follows for a record.
+// count.go notices a burst, and verdict.go decides what follows for a record.
 
 // A Burst is the latest period in which many calls of one step ended with unknown outcomes. Each step has its own,
 // because steps may use different providers. The processes of a reconcile group share their bursts as JSON.
@@ -52,36 +53,21 @@ type Control struct {
 	IsRetry bool `json:"is_retry,omitzero"`
 }
 
-func (c Control) isSameCall(o Control) bool { return c.Key == o.Key && c.Step == o.Step }
+func (c Control) payment() rules.Payment { return rules.Payment{Key: c.Key, Step: c.Step} }
+
+func (c Control) isSameCall(o Control) bool { return c.payment() == o.payment() }
 
 // maxControls limits each list of controls. A list needs more than one, because a lookup never finds a payment that the
 // bank has since reversed.
 const maxControls = 3
 
-// A Pace is the unit of all waits after a burst. It is a minute, except in tests and demos.
-type Pace time.Duration
-
-// PaceOf returns the pace for a configuration. Only tests and demos expect a lookup within seconds. Their pace is much
-// faster than that, so that payments which all fail are not slowed down by probing them one at a time.
-func PaceOf(lease, maxLatency time.Duration) Pace {
-	const testLimit, speedup = 10 * time.Second, 20
-	if lease < testLimit && maxLatency < testLimit-lease {
-		return Pace((lease + maxLatency) / speedup)
-	}
-	return Pace(time.Minute)
-}
-
-// Minutes returns n minutes at this pace.
-func (p Pace) Minutes(n float64) time.Duration { return time.Duration(n * float64(p)) }
-
-// These durations are in minutes, at a [Pace].
+// These durations are in minutes, at a [rules.Pace].
 const (
 	lateShare     = 1  // how long after Last a failure may be missing from a shared Burst
 	quietPeriod   = 2  // how long after Last a burst is over, and the time between probes
 	mergeGap      = 5  // bursts that are closer together count as one
 	renewalPeriod = 10 // how often Recent is renewed
-	// longestWait is how long an outcome waits for evidence that may never come. Stripe documents that its search can
-	// be up to an hour behind during an outage: https://docs.stripe.com/search#data-freshness
+	// longestWait is how long an outcome waits for evidence that may never come. It equals the default MaxSearchLag.
 	longestWait = 60
 	// longestHold is longestWait for a hold, which begins only when the first lookup is due.
 	longestHold = 55
@@ -97,12 +83,12 @@ func (b Burst) AwaitsSuccess() bool {
 
 // Includes reports whether rec's operation began before the burst ended. That takes in older operations, because a
 // failing search can hide payments from before the outage.
-func (b Burst) Includes(rec *store.Record, p Pace) bool {
+func (b Burst) Includes(rec *store.Record, p rules.Pace) bool {
 	return !b.Last.IsZero() && rec.CreatedAt.Sub(b.Last) <= p.Minutes(lateShare)
 }
 
 // Merge returns everything that b and other know about the latest burst.
-func (b Burst) Merge(other Burst, p Pace) Burst {
+func (b Burst) Merge(other Burst, p rules.Pace) Burst {
 	if other.Last.After(b.Last) {
 		b, other = other, b
 	}
@@ -148,7 +134,7 @@ func controlsAfter(t time.Time, lists ...[]Control) (controls []Control) {
 }
 
 // WithShown returns b after a search has found c, one of the controls that [Burst.Judge] asked for.
-func (b Burst) WithShown(c Control, p Pace) Burst {
+func (b Burst) WithShown(c Control, p rules.Pace) Burst {
 	news := Burst{Shown: c.At}
 	if slices.ContainsFunc(b.During, c.isSameCall) {
 		news.ShownDuring = c.At
@@ -162,7 +148,7 @@ func (b Burst) WithShown(c Control, p Pace) Burst {
 // WithOtherPayment returns b after the search for the probe c has found a different payment. The probe had paid before
 // its retry, so the search may have come no further than that first payment. Another probe is needed, unless this
 // happens so often that the lookup function must be returning another kind of id.
-func (b Burst) WithOtherPayment(c Control, p Pace) Burst {
+func (b Burst) WithOtherPayment(c Control, p rules.Pace) Burst {
 	if len(b.Refuted) == maxControls {
 		return b.WithShown(c, p)
 	}
@@ -177,13 +163,15 @@ func (b Burst) HasShownMoreThan(earlier Burst) bool {
 }
 
 // WithProbe returns b after a probe was released.
-func (b Burst) WithProbe(now time.Time, p Pace) Burst {
+func (b Burst) WithProbe(now time.Time, p rules.Pace) Burst {
 	return b.Merge(Burst{Probes: []time.Time{now}}, p)
 }
 
 // WithFailedProbe returns b after a probe's retry, or the search that precedes it, has failed. That does not prolong
 // the burst, because a few payments that can never succeed must not hold every later unknown outcome.
-func (b Burst) WithFailedProbe(now time.Time, p Pace) Burst { return b.Merge(Burst{FailedAt: now}, p) }
+func (b Burst) WithFailedProbe(now time.Time, p rules.Pace) Burst {
+	return b.Merge(Burst{FailedAt: now}, p)
+}
 
 // lastN returns the last n elements of s, or nil if s is empty.
 func lastN[T any](s []T, n int) []T {

@@ -1,10 +1,11 @@
-package rules
+package outage
 
 import (
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -77,7 +78,7 @@ func (all BurstCounters) Bursts() Bursts {
 }
 
 // Count adds the calls of an attempt, and reports whether that changed a burst.
-func (all BurstCounters) Count(a Attempt, now time.Time, p Pace) (changed bool) {
+func (all BurstCounters) Count(a Attempt, now time.Time, p rules.Pace) (changed bool) {
 	for _, s := range a.Ended.Steps {
 		replayed := func(o store.Step) bool { return o.Name == s.Name && o.State == s.State }
 		switch answered := s.State == store.StepCompleted || s.State == store.StepDeclined; {
@@ -86,7 +87,7 @@ func (all BurstCounters) Count(a Attempt, now time.Time, p Pace) (changed bool) 
 		// A declined retry leaves the outcome unknown, but the provider has answered, so it is not a failed call.
 		case !answered && s.DeclineReason != "":
 			return all.countDeclinedRetry(a, now, p) || changed
-		case !answered && s.State != store.StepNotStarted && awaitsSearch(a.Ended):
+		case !answered && s.State != store.StepNotStarted && rules.AwaitsSearch(a.Ended):
 			return all.Of(s.Name).countUnknown(a, s, now, p) || changed
 		}
 	}
@@ -108,9 +109,9 @@ func (all BurstCounters) Count(a Attempt, now time.Time, p Pace) (changed bool) 
 }
 
 // countDeclinedRetry counts a declined probe toward the burst that released it.
-func (all BurstCounters) countDeclinedRetry(a Attempt, now time.Time, p Pace) (changed bool) {
+func (all BurstCounters) countDeclinedRetry(a Attempt, now time.Time, p rules.Pace) (changed bool) {
 	c := all.Of(all.Bursts().StepToJudge(a.Ended, p))
-	if WasSentAsIdempotencyKey(a.Ended) || !c.Burst.IsOpen() || !c.Burst.Includes(a.Ended, p) {
+	if rules.WasSentAsIdempotencyKey(a.Ended) || !c.Burst.IsOpen() || !c.Burst.Includes(a.Ended, p) {
 		return false
 	}
 	c.Learn(Burst{Declined: []time.Time{now}}, p)
@@ -118,7 +119,7 @@ func (all BurstCounters) countDeclinedRetry(a Attempt, now time.Time, p Pace) (c
 }
 
 // Learn merges in what other processes know.
-func (c *BurstCounter) Learn(b Burst, p Pace) {
+func (c *BurstCounter) Learn(b Burst, p rules.Pace) {
 	wasOpen := c.Burst.IsOpen()
 	c.Burst = c.Burst.Merge(b, p)
 	if wasOpen && !c.Burst.IsOpen() { // Otherwise the next isolated failure would revive the burst.
@@ -127,7 +128,7 @@ func (c *BurstCounter) Learn(b Burst, p Pace) {
 }
 
 // countCall adds a call, after letting the earlier ones fade.
-func (c *BurstCounter) countCall(now time.Time, p Pace) {
+func (c *BurstCounter) countCall(now time.Time, p rules.Pace) {
 	if c.calls >= minRecentCalls && now.Sub(c.halvedAt) >= p.Minutes(1) {
 		c.calls, c.unknown, c.halvedAt = c.calls/2, c.unknown/2, now
 	}
@@ -137,21 +138,21 @@ func (c *BurstCounter) countCall(now time.Time, p Pace) {
 	c.calls++
 }
 
-func (c *BurstCounter) countFailure(now time.Time, p Pace) {
+func (c *BurstCounter) countFailure(now time.Time, p rules.Pace) {
 	c.countCall(now, p)
 	c.unknown++
 	c.run = min(c.run+runWeight, runThreshold)
 	c.countedAt = now
 }
 
-func (c *BurstCounter) isBurst(now time.Time, p Pace) bool {
+func (c *BurstCounter) isBurst(now time.Time, p rules.Pace) bool {
 	many := c.run >= runThreshold || c.unknown >= minBurstSize && c.unknown*burstSpread >= c.calls
 	return many && now.Sub(c.countedAt) <= p.Minutes(forgetAfter)
 }
 
 // countUnknown counts each payment once, because one payment that keeps failing is no burst. It counts a payment again
 // after its hold has ended, so that the hold resumes if the evidence was misleading.
-func (c *BurstCounter) countUnknown(a Attempt, s store.Step, now time.Time, p Pace) (changed bool) {
+func (c *BurstCounter) countUnknown(a Attempt, s store.Step, now time.Time, p rules.Pace) (changed bool) {
 	isSameStep := func(o store.Step) bool { return o.Name == s.Name }
 	isRepeat := a.IsRetry() && slices.ContainsFunc(a.Claimed.Steps, isSameStep)
 	included := c.Burst.Includes(a.Ended, p)
@@ -180,7 +181,7 @@ func (c *BurstCounter) countUnknown(a Attempt, s store.Step, now time.Time, p Pa
 }
 
 // noteFailure starts or prolongs a burst if many calls are failing, or if nothing has succeeded since the last one did.
-func (c *BurstCounter) noteFailure(a Attempt, many bool, now time.Time, p Pace) (changed bool) {
+func (c *BurstCounter) noteFailure(a Attempt, many bool, now time.Time, p rules.Pace) (changed bool) {
 	b := c.Burst
 	nothingWorks := b.AwaitsSuccess() && now.Sub(b.FailedAt) < p.Minutes(forgetAfter)
 	switch {
@@ -199,7 +200,7 @@ func (c *BurstCounter) noteFailure(a Attempt, many bool, now time.Time, p Pace) 
 }
 
 // countAnswer counts a call whose outcome is known. While no burst is open, it only adjusts the counts.
-func (c *BurstCounter) countAnswer(a Attempt, s store.Step, now time.Time, p Pace) (changed bool) {
+func (c *BurstCounter) countAnswer(a Attempt, s store.Step, now time.Time, p rules.Pace) (changed bool) {
 	c.countCall(now, p)
 	c.run = max(c.run-1, 0)
 	wasUnknown := slices.ContainsFunc(a.Claimed.Steps, func(o store.Step) bool {
@@ -240,7 +241,7 @@ func (c *BurstCounter) seemsToOweNothing(rec *store.Record, s store.Step) bool {
 }
 
 // newsOf returns the lists in which b needs a success of rec as a control, if any.
-func (b Burst) newsOf(c Control, rec *store.Record, p Pace) (news Burst, needed bool) {
+func (b Burst) newsOf(c Control, rec *store.Record, p rules.Pace) (news Burst, needed bool) {
 	if c.IsRetry {
 		// Until the burst is over, a retry's success may be a healthy bank's. An overdue control can be replaced.
 		retried := controlsAfter(b.Last, b.Retried)
@@ -259,6 +260,6 @@ func (b Burst) newsOf(c Control, rec *store.Record, p Pace) (news Burst, needed 
 
 // StepKind returns a step's name without its loop item.
 func StepKind(name string) string {
-	kind, _, _ := strings.Cut(name, LoopItemSeparator)
+	kind, _, _ := strings.Cut(name, rules.LoopItemSeparator)
 	return kind
 }

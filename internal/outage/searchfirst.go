@@ -1,9 +1,9 @@
-package rules
+package outage
 
 import (
 	"time"
 
-	"github.com/claimonce/claimonce/store"
+	"github.com/claimonce/claimonce/internal/rules"
 )
 
 // This file keeps payments from being sent into an outage, where each would become an unknown outcome and wait out its
@@ -17,7 +17,7 @@ import (
 // the next search still fails, the lookup function says nothing about an outage. It may ask several banks, or never
 // answer "not found". The rule is then suspended until the step has had no run of unknown outcomes for an hour.
 
-// These durations are in minutes, at a [Pace].
+// These durations are in minutes, at a [rules.Pace].
 const (
 	unsearchedInterval = 1
 	suspension         = 60
@@ -46,13 +46,13 @@ const minRun = 2
 
 func (c *BurstCounter) isFailing() bool { return c.failedPayments >= minRun }
 
-func (c *BurstCounter) isSuspended(now time.Time, p Pace) bool {
+func (c *BurstCounter) isSuspended(now time.Time, p rules.Pace) bool {
 	return now.Sub(c.suspendedAt) < p.Minutes(suspension)
 }
 
 // PlanSend returns the plan for the step's next call. Unless it is SendAtOnce, report the search with
 // [BurstCounter.Searched].
-func (c *BurstCounter) PlanSend(now time.Time, p Pace) SendPlan {
+func (c *BurstCounter) PlanSend(now time.Time, p rules.Pace) SendPlan {
 	switch {
 	case !c.isFailing() && c.withheld:
 		c.withheld = false
@@ -67,7 +67,7 @@ func (c *BurstCounter) PlanSend(now time.Time, p Pace) SendPlan {
 }
 
 // Searched counts the search that plan asked for, and reports whether the payment must be withheld.
-func (c *BurstCounter) Searched(plan SendPlan, failed bool, now time.Time, p Pace) (withhold bool) {
+func (c *BurstCounter) Searched(plan SendPlan, failed bool, now time.Time, p rules.Pace) (withhold bool) {
 	if plan == SendAnyway && failed {
 		c.suspendedAt = now
 	}
@@ -87,15 +87,23 @@ func (c *BurstCounter) extendRun(now time.Time) {
 }
 
 // endRun counts a call whose outcome is known.
-func (c *BurstCounter) endRun(now time.Time, p Pace) {
+func (c *BurstCounter) endRun(now time.Time, p rules.Pace) {
 	if c.isFailing() && c.isSuspended(now, p) {
 		c.suspendedAt = now
 	}
 	c.failedPayments = 0
 }
 
-// IsResend reports whether rec's running step is about to repeat a request because a search did not find it. If the
-// search before sending finds it after all, the step must not be sent.
-func IsResend(rec *store.Record) bool {
-	return rec.MayHaveUnrecordedEffect() && !wasRetriedByOperator(rec)
+// PlanSend returns the plan for a step's next call. Unless it is SendAtOnce, report the search with [Watch.Searched].
+func (w Watch) PlanSend(step string) SendPlan {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.counters.Of(step).PlanSend(w.host.Now(), w.host.Pace())
+}
+
+// Searched counts the search that plan asked for, and reports whether the payment must be withheld.
+func (w Watch) Searched(step string, plan SendPlan, failed bool) (withhold bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.counters.Of(step).Searched(plan, failed, w.host.Now(), w.host.Pace())
 }
