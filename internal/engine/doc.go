@@ -14,7 +14,9 @@
 //  4. step.go, stepguard.go and recovery.go: running steps and recovering from interrupted ones.
 //  5. errorclass.go and outcome.go: classifying the handler's error and recording the outcome.
 //  6. runresult.go and result.go: deciding what happens to the message and replaying results to duplicates.
-//  7. outbox.go and reconciliation.go: sending outbox messages and resolving unknown outcomes.
+//  7. outbox.go and reconciliation.go: sending outbox messages and resolving unknown outcomes. Package
+//     reconcile runs the lookups, and keeps the wait for the search that rules/searchlag.go defines.
+//  8. outage.go and searchfirst.go: reporting attempts to package outage, and searching before a step if it asks.
 //
 // Everything in this package is safe for concurrent use unless documented otherwise.
 package engine

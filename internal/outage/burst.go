@@ -10,7 +10,7 @@ import (
 )
 
 // This file describes a burst of unknown outcomes, and the evidence that the provider's search has caught up with it.
-// count.go notices a burst, and verdict.go decides what follows for a record.
+// count.go notices a burst, phase.go says what it waits for, and verdict.go decides what follows for a record.
 
 // A Burst is the latest period in which many calls of one step ended with unknown outcomes. Each step has its own,
 // because steps may use different providers. The processes of a reconcile group share their bursts as JSON.

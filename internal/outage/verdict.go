@@ -10,14 +10,7 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// This file decides whether a burst of unknown outcomes holds a record beyond its MaxSearchLag (see [rules.ResendAt]).
-// That setting may be too short for a bad outage, so after a [Burst] the outcomes are also held until the search has
-// shown that it has caught up:
-//
-//  1. The burst is over, and the search finds the successes from just before and just after its end.
-//  2. One payment, the probe, is retried. When the search finds that retry too, all the others are released.
-//
-// The probe is needed because the other successes may all belong to a healthy bank. If there are none, it comes first.
+// This file decides whether a burst holds one record beyond its MaxSearchLag, given the burst's phase.
 
 // A Verdict says what a "not found" would be worth, if the search began now.
 type Verdict uint8
@@ -66,35 +59,53 @@ func (all Bursts) StepToJudge(rec *store.Record, p rules.Pace) string {
 // Judge returns the verdict for rec. With Doubt, it also returns the controls that could change the verdict if a search
 // found one of them.
 func (b Burst) Judge(rec *store.Record, now time.Time, p rules.Pace) (Verdict, []Control) {
-	calledAt := rec.Lease.HeartbeatAt
-	if !rules.UsesSearch(rec) || !b.IsOpen() || b.Cleared.After(calledAt) {
+	phase, controls := b.phase(now, p)
+	if b.exempts(rec, controls, now, p) {
 		return Believe, nil
 	}
-	missing := b.missingControls(now, p)
+	switch phase {
+	case failing:
+		if hasWaitedLong(rec, now, p) { // If the search shows a later success, rec becomes exempt.
+			return Doubt, controlsAfter(rec.Lease.HeartbeatAt, []Control{b.Recent})
+		}
+		return Doubt, nil
+	case awaitingDuring, awaitingAfter, awaitingProbe:
+		return Doubt, controls
+	case probing:
+		return b.judgeAsProbe(rec, now, p), nil
+	case declined, caughtUp:
+	}
+	return Believe, nil
+}
+
+// exempts reports whether rec need not wait with b, whatever its phase. missing holds the controls of that phase.
+func (b Burst) exempts(rec *store.Record, missing []Control, now time.Time, p rules.Pace) bool {
+	calledAt := rec.Lease.HeartbeatAt
 	isLagging, waitedLong := AreOverdue(missing, rec, now, p.Minutes(1)), hasWaitedLong(rec, now, p)
 	switch {
-	// An outcome from after the burst is held only while the search is known to lag.
-	case !b.Includes(rec, p) && (!isLagging || waitedLong || now.Sub(b.Last) > p.Minutes(lagMemory)):
-		return Believe, nil
+	// No search decides about rec, or the search had caught up with its call before the burst resumed.
+	case !rules.UsesSearch(rec), b.Cleared.After(calledAt):
+		return true
+	// An outcome from after the burst is held only while the search is known to lag, and at most for longestHold.
+	case !b.Includes(rec, p):
+		return !isLagging || waitedLong || now.Sub(b.Last) > p.Minutes(lagMemory)
+	}
 	// One bank can fail for days, and the isolated unknown outcomes of the others must not wait for it. This also ends
 	// the holds of an API whose clients never retry, so that no probe succeeds.
-	case waitedLong && !isLagging && b.Shown.After(calledAt):
-		return Believe, nil
-	case len(missing) > 0:
-		return Doubt, missing
-	// More probes would bring no evidence either, and each payment still waits out its MaxSearchLag.
-	case len(b.Declined) == maxDeclinedProbes:
-		return Believe, nil
-	case !b.isOver(now, p) && waitedLong:
-		return Doubt, controlsAfter(calledAt, []Control{b.Recent})
-	case now.Before(b.nextProbeAt(rec, now, p)): // That is never before the burst is over.
-		return Doubt, nil
+	return waitedLong && !isLagging && b.Shown.After(calledAt)
+}
+
+// judgeAsProbe returns the verdict for rec while b is probing.
+func (b Burst) judgeAsProbe(rec *store.Record, now time.Time, p rules.Pace) Verdict {
+	switch {
+	case now.Before(b.nextProbeAt(rec, now, p)):
+		return Doubt
 	// A declined payment is never resent, so it cannot be the probe. It has let the other payments go first, and if all
 	// of their retries were declined too, no further evidence will come.
 	case rules.IsDeclineUnconfirmed(rec):
-		return Believe, nil
+		return Believe
 	}
-	return Probe, nil
+	return Probe
 }
 
 // lagMemory is how many minutes after a burst its controls can still hold newer outcomes. Without a limit, a control
@@ -116,29 +127,6 @@ func (b Burst) JudgeVoid(rec *store.Record, now time.Time, p rules.Pace) Verdict
 		return Believe
 	}
 	return Doubt
-}
-
-func (b Burst) isOver(now time.Time, p rules.Pace) bool {
-	return now.Sub(b.Last) >= p.Minutes(quietPeriod)
-}
-
-// missingControls returns the controls of which the search must find one next.
-func (b Burst) missingControls(now time.Time, p rules.Pace) []Control {
-	// A probe's success still counts if the failures resume, or a provider that often fails would never catch up.
-	if !b.isOver(now, p) && len(b.Retried) == 0 {
-		return nil
-	}
-	// Newer controls can stand in for After, but not for During. One or two payments may have been reversed, so stop
-	// asking for so few eventually.
-	lacksDuring := len(b.During) > 0 && b.ShownDuring.Before(b.During[0].At)
-	after := controlsAfter(b.Last, b.After, []Control{b.Recent})
-	switch {
-	case lacksDuring && (len(b.During) == maxControls || now.Sub(b.Last) < p.Minutes(longestWait)):
-		return b.During
-	case len(after) > 0 && b.isOver(now, p) && !b.Shown.After(b.Last):
-		return after
-	}
-	return b.Retried
 }
 
 // nextProbeAt returns when rec may become the probe. A payment that has been retried already lets the others go first,

@@ -8,15 +8,22 @@
 // Read event.go first, then rules.go. The rules for each kind of caller are in claim.go, owner.go, resolve.go and
 // override.go, and the state transitions they share are in transition.go. The other files each cover one topic:
 //
-//	steps.go     when a step may start, and how its outcome is recorded
-//	deploy.go    who may take over another worker's work
-//	outage.go    an operation whose provider stays unavailable
-//	stuck.go     when a retry after a lookup counts as stuck
-//	latency.go   what an operator may do before a request is visible at the provider
-//	blind.go     what follows if a lookup function misses payments that were made
-//	duplicate.go how long a late duplicate keeps a finished record
-//	terminal.go  what a terminal record keeps
-//	erase.go     what an erasure removes from a terminal record
+//	steps.go           when a step may start, and how its outcome is recorded
+//	deploy.go          who may take over another worker's work
+//	job.go             the simpler rules for a job that is safe to repeat
+//	rejectedsuccess.go a handler that succeeds without a step that it called earlier
+//	unavailable.go     an operation whose provider stays unavailable
+//	latency.go         what an operator may do before a request is visible at the provider
+//	searchlag.go       how long a payment that is not found waits for the search; pace.go scales that in tests
+//	hold.go            how that wait is stored
+//	blind.go           what follows if a lookup function misses payments that were made
+//	decline.go         a decline that follows an unknown outcome
+//	messagetime.go     what the date of a message changes
+//	duplicate.go       how long a late duplicate keeps a finished record
+//	terminal.go        what a terminal record keeps
+//	erase.go           what an erasure removes from a terminal record
+//
+// The remaining files describe a record to people: state.go, wait.go, waitcause.go, stuck.go and history.go.
 //
 // The tables in table_*_test.go give the result of every event in every state. To change a rule, edit its file and the
 // matching rows. The tests in tests/modelcheck then search for crashes and races that break the new rule.

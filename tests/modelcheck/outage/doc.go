@@ -6,7 +6,7 @@
 // pays and shows up at once, or pays and shows up after exactly MaxSearchLag, and its process may crash. A story runs
 // with and without a burst and a success that the search shows, under Lookup and Void, and with a patient and an
 // impatient caller. It runs through Do, and through a worker as an ordered message that is days old. The payment must
-// be made exactly once.
+// be made exactly once, also with the heuristics of package outage switched off.
 //
 // The stories with up to two failed calls also run at a bank that declines. If it declines every request, the operation
 // must fail without an operator, unless its message is ordered. If it declines only a repeat of a payment, the

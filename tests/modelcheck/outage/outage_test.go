@@ -39,7 +39,7 @@ type payment struct {
 // A world is one state of the model. Copying it is safe, because a burst's lists are never modified.
 type world struct {
 	now            time.Time
-	counter        rules.BurstCounter
+	counter        outage.BurstCounter
 	payments       [2]payment
 	up, caughtUp   bool
 	lastProbe      time.Time

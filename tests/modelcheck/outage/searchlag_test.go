@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/workertest"
 	"github.com/claimonce/claimonce/store"
@@ -39,6 +41,8 @@ type incident struct {
 	// message always returns when the worker asks, so impatient then means only that no reconciler runs, as on Lambda.
 	ordered  bool
 	declines declinePolicy
+	// withoutHeuristics leaves only the wait for MaxSearchLag; see isolatedStore.
+	withoutHeuristics bool
 }
 
 // A declinePolicy says which requests the bank declines. The response to a failed call is lost even then.
@@ -62,7 +66,10 @@ func allIncidents(maxCalls int) (all []incident) {
 		}
 		for _, calls := range next {
 			for n := range settings {
-				all = append(all, incident{calls, n&1 > 0, n&2 > 0, n&4 > 0, n&8 > 0, n&16 > 0, declinesNothing})
+				all = append(all, incident{
+					calls: calls, inBurst: n&1 > 0, vouched: n&2 > 0, voids: n&4 > 0, impatient: n&8 > 0,
+					ordered: n&16 > 0,
+				})
 			}
 		}
 		level = next
@@ -87,6 +94,26 @@ func (s *mortalStore) CompareAndSwap(
 ) (store.Record, error) {
 	if s.crashed.Load() {
 		return store.Record{}, errLost
+	}
+	return s.Store.CompareAndSwap(ctx, key, expect, next)
+}
+
+// An isolatedStore keeps processes from sharing what they know about outages. The payment always reaches a new process,
+// which has seen no other call, so that switches off every heuristic of package outage.
+type isolatedStore struct {
+	store.Store
+
+	t *testing.T
+}
+
+func (s isolatedStore) CompareAndSwap(
+	ctx context.Context, key store.Key, expect store.Precondition, next store.Record,
+) (store.Record, error) {
+	if strings.Contains(key.ID, "-burst-") {
+		return store.Record{}, nil
+	}
+	if key.ID == "ours" && rules.IsHeld(&next) && !rules.AwaitsSearchLag(&next) {
+		s.t.Error("a heuristic has held the payment")
 	}
 	return s.Store.CompareAndSwap(ctx, key, expect, next)
 }
@@ -223,6 +250,9 @@ func play(t *testing.T, in incident, maxSearchLag time.Duration) (end ending) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		p := &playback{incident: in, t: t, records: memstore.New(), shownAt: map[string]time.Time{}}
+		if in.withoutHeuristics {
+			p.records = isolatedStore{p.records, t}
+		}
 		p.enqueuedAt = time.Now().Add(-60 * time.Hour)
 		p.recovery = reconcile.Lookup(time.Second, p.find).WithMaxSearchLag(maxSearchLag)
 		if in.voids {
@@ -259,6 +289,20 @@ func TestNothingIsPaidTwiceIfTheSearchLagsNoLongerThanStated(t *testing.T) {
 		}
 	}
 	t.Logf("played %d incidents", len(incidents))
+}
+
+func TestPromiseHoldsWithoutTheHeuristics(t *testing.T) {
+	t.Parallel()
+	basetest.SkipIfShort(t)
+	for _, in := range allIncidents(basetest.UsualOrExhaustive(1, 2)) {
+		in.withoutHeuristics = true
+		if !in.inBurst { // Without a burst, they have nothing to act on anyway.
+			continue
+		}
+		if got := play(t, in, searchLag); got != (ending{store.StateCompleted, 1}) {
+			t.Fatalf("got %+v, want one payment: %+v", got, in)
+		}
+	}
 }
 
 func TestModelCatchesAnUnderstatedLag(t *testing.T) {
