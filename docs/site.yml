@@ -43,6 +43,7 @@ nav:
       - Metrics and traces: telemetry.md
       - Security: security.md
       - Upgrading: upgrading.md
+      - Upgrade steps: upgrade-steps.md
   - On call:
       - Dead letters: dead-letters.md
       - Stuck payments: console.md

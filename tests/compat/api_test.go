@@ -96,7 +96,7 @@ func TestPromisedAPIMatchesGoldenFile(t *testing.T) {
 	want := strings.Split(strings.TrimSpace(string(list)), "\n")
 	for _, name := range want {
 		if !slices.Contains(got, name) {
-			t.Errorf("breaking change to promised API (note it in CHANGELOG.md and run make golden): %s", name)
+			t.Errorf("breaking change to promised API (add an upgrade step and run make golden): %s", name)
 		}
 	}
 	for _, name := range got {
