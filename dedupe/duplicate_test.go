@@ -19,6 +19,7 @@ type sweep struct {
 	*dedupetest.MapStore
 
 	t            *testing.T
+	body         string
 	payments     int
 	beforeUpdate func() error // runs once, before the next write over an existing record
 }
@@ -35,22 +36,22 @@ func (s *sweep) CompareAndSwap(
 	return s.MapStore.CompareAndSwap(ctx, key, expect, next)
 }
 
-func (s *sweep) after(d time.Duration, opts ...dedupe.Option) dedupe.Action {
+func (s *sweep) after(d time.Duration) dedupe.Action {
 	time.Sleep(d)
 	client, err := dedupe.NewClient(s, dedupe.Config{})
 	basetest.Must(s.t, err)
-	reply, _ := dedupe.Do(s.t.Context(), client, dedupetest.Key, []byte("null"), dedupe.AtMostOnce(),
+	reply, _ := dedupe.Do(s.t.Context(), client, dedupetest.Key, []byte(s.body), dedupe.AtMostOnce(),
 		func(context.Context, *dedupe.Operation) (string, error) {
 			s.payments++
 			return "re_1", nil
-		}, opts...)
+		})
 	return reply.Action
 }
 
 func withSweep(t *testing.T, test func(*testing.T, *sweep)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := &sweep{MapStore: dedupetest.NewMapStore(), t: t}
+		s := &sweep{MapStore: dedupetest.NewMapStore(), t: t, body: "null"}
 		s.after(0)
 		test(t, s)
 		basetest.WantEqual(t, "payments", s.payments, 1)
@@ -88,5 +89,15 @@ func TestDuplicateIsNotAcknowledgedUntilItsRecordIsExtended(t *testing.T) {
 	withSweep(t, func(t *testing.T, s *sweep) {
 		s.beforeUpdate = func() error { return errors.New("throttled") }
 		basetest.WantEqual(t, "action", s.after(20*24*time.Hour), dedupe.ActionRetry)
+	})
+}
+
+func TestRejectedCopyWithAnotherBodyKeepsTheRecordToo(t *testing.T) {
+	t.Parallel()
+	withSweep(t, func(t *testing.T, s *sweep) {
+		s.body = `{"run":2}`
+		for range 2 {
+			basetest.WantEqual(t, "action", s.after(20*24*time.Hour), dedupe.ActionDeadLetter)
+		}
 	})
 }

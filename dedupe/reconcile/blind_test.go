@@ -322,12 +322,12 @@ func TestRepairThatFindsOnlyNewPaymentsResendsNoEarlierOne(t *testing.T) {
 	})
 }
 
-func TestNewProcessResendsOnceTheSearchShowsTheMissedPayment(t *testing.T) {
+func TestNewProcessResendsOnceTheSearchShowsAMissedPayment(t *testing.T) {
 	t.Parallel()
 	withSampledService(t, func(s *sampledService) {
 		s.diagnose("lost")
 		s.retry("lost", 5*time.Hour, false)
-		s.search = func(string, time.Duration) (bool, error) { return true, nil }
+		s.search = func(id string, _ time.Duration) (bool, error) { return id == "other-2", nil } // Two were reversed.
 		s.retry("lost", 70*time.Minute, false)
 		s.want("lost", 1, true)
 	})

@@ -23,7 +23,7 @@
 //  2. If every call failed during a burst, MaxSearchLag has also passed since the burst's last failure.
 //  3. No burst holds the payment, or it is chosen as the probe. phase.go names what a burst waits for, and
 //     [Burst.Judge] lists the payments that don't have to wait with it.
-//  4. The lookup function does not miss all of the samples, and finds the payment that the record names, if any.
+//  4. The lookup function does not miss all of the samples, and finds one of the payments that the record names, if any.
 //
 // A search that finds the payment settles it at any time, and so does an operator.
 //

@@ -96,7 +96,7 @@ type LookupTest struct {
 	MayOnlyLag bool
 }
 
-// TestLookup searches for the samples of rec's interrupted step, and for the payment that rec names. If onlyID is not
+// TestLookup searches for the samples of rec's interrupted step, and for the payments that rec names. If onlyID is not
 // nil, it leaves out the samples of other recoveries. The result is meaningless if ctx is done.
 func (w Watch) TestLookup(
 	ctx context.Context, rec *store.Record, onlyID any, maxSearchLag time.Duration, find Finder,
@@ -117,13 +117,13 @@ func (w Watch) TestLookup(
 			test.Mark.Missed, test.IsBlind = nearestAfter(rec, missed), true
 		}
 	}
-	switch named := rules.MissedPayment(rec); {
-	case !rules.HasBlindLookup(rec):
-	case w.searchFor(ctx, named, false, find).found:
-		test.Mark.Found = named
-	default:
-		test.IsBlind = true
+	for _, named := range rules.MissedPayments(rec) {
+		if w.searchFor(ctx, named, false, find).found {
+			test.Mark.Found = named
+			return test
+		}
 	}
+	test.IsBlind = test.IsBlind || rules.HasBlindLookup(rec)
 	return test
 }
 
@@ -175,15 +175,16 @@ func (w Watch) missedSamples(
 	return missed
 }
 
-// nearestAfter returns the first of the samples that followed rec's call, or else the last one. A search that is
+// nearestAfter returns the first minMissedSamples that followed rec's call, or else the last ones. A search that is
 // catching up shows an earlier payment too soon, and a later one is more likely to date from after a repair.
-func nearestAfter(rec *store.Record, samples []sample) rules.Payment {
-	for _, s := range samples {
-		if s.at.After(rec.Lease.HeartbeatAt) {
-			return s.Payment
-		}
+func nearestAfter(rec *store.Record, samples []sample) (nearest []rules.Payment) {
+	for len(samples) > minMissedSamples && !samples[0].at.After(rec.Lease.HeartbeatAt) {
+		samples = samples[1:]
 	}
-	return samples[len(samples)-1].Payment
+	for _, s := range samples[:minMissedSamples] {
+		nearest = append(nearest, s.Payment)
+	}
+	return nearest
 }
 
 func (w Watch) setBlind(step string, isBlind bool) {

@@ -1,6 +1,7 @@
 package rules_test
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -11,11 +12,12 @@ import (
 )
 
 var (
-	missedPayment = rules.Payment{Key: store.Key{Tenant: "other", Operation: "pay", ID: "a"}, Step: "pay"}
-	laterPayment  = rules.Payment{Key: store.Key{Operation: "pay", ID: "b"}, Step: "pay"}
+	missedPayment  = rules.Payment{Key: store.Key{Tenant: "other", Operation: "pay", ID: "a"}, Step: "pay"}
+	missedPayments = []rules.Payment{{Key: store.Key{Operation: "pay", ID: "reversed"}, Step: "pay"}, missedPayment}
+	laterPayment   = rules.Payment{Key: store.Key{Operation: "pay", ID: "b"}, Step: "pay"}
 )
 
-// markedOutcome returns a run whose unknown outcome names missedPayment, and is reserved for a lookup.
+// markedOutcome returns a run whose unknown outcome names missedPayments, and is reserved for a lookup.
 func markedOutcome() *jobRun {
 	r := newJobRun()
 	r.apply(rules.Claim{
@@ -24,27 +26,27 @@ func markedOutcome() *jobRun {
 	})
 	r.apply(rules.ReleaseClaim{Owner: "owner", Cause: rules.CausePlainError})
 	r.now = r.now.Add(2 * time.Hour)
-	r.apply(rules.MarkMissed{Owner: "owner", Missed: missedPayment})
+	r.apply(rules.MarkMissed{Owner: "owner", Missed: missedPayments})
 	r.apply(rules.Hold{For: time.Minute})
 	r.apply(rules.BeginReconcile{Token: "token", Lease: time.Minute})
 	return r
 }
 
-func TestNotFoundCountsOnlyAfterTheMissedPaymentIsFound(t *testing.T) {
+func TestNotFoundCountsOnlyAfterAMissedPaymentIsFound(t *testing.T) {
 	t.Parallel()
 	r, notFound := markedOutcome(), rules.Resolve{Token: "token", To: store.StateRetryable}
 	for _, ignored := range []rules.MarkMissed{
-		{Owner: "owner", Missed: laterPayment},
+		{Owner: "owner", Missed: []rules.Payment{laterPayment}},
 		{Owner: "owner", Found: laterPayment},
 		{Owner: "another attempt", Found: missedPayment},
 	} {
 		r.apply(ignored)
-		basetest.WantEqual(t, "the named payment", rules.MissedPayment(r.rec), missedPayment)
+		basetest.WantEqual(t, "still named", slices.Equal(rules.MissedPayments(r.rec), missedPayments), true)
 	}
 	basetest.WantEqual(t, "not found", r.apply(notFound), outcome.NotAllowed)
 	basetest.WantEqual(t, "wait", r.WaitOf(r.rec, r.now), rules.Wait{Cause: rules.CauseBlindLookup, NeedsOperator: true})
 
-	r.apply(rules.MarkMissed{Owner: "owner", Found: missedPayment, Missed: laterPayment})
+	r.apply(rules.MarkMissed{Owner: "owner", Found: missedPayment, Missed: []rules.Payment{laterPayment}})
 	basetest.WantEqual(t, "not found while another is missed", r.apply(notFound), outcome.NotAllowed)
 	r.apply(rules.MarkMissed{Owner: "owner", Found: laterPayment})
 	basetest.WantEqual(t, "not found", r.apply(notFound), outcome.Applied)
@@ -63,4 +65,12 @@ func TestMarkEndsWithTheOutcome(t *testing.T) {
 			t.Errorf("%+v: got %v and %+v, want the outcome settled and no mark", ev, got, r.rec.Reconcile)
 		}
 	}
+}
+
+// Every later release must read this JSON, so a field must never be renamed.
+func TestStoredListOfMissedPaymentsOpensWhole(t *testing.T) {
+	t.Parallel()
+	const stored = `[{"key":{"Tenant":"other","Operation":"pay","ID":"a"},"step":"pay"}]`
+	got := rules.MissedPayments(&store.Record{Reconcile: store.ReconcileLease{Missed: stored}})
+	basetest.WantEqual(t, "read whole", slices.Equal(got, []rules.Payment{missedPayment}), true)
 }

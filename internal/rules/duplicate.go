@@ -10,8 +10,9 @@ import (
 // This file keeps a finished record for as long as its duplicates arrive. A nightly sweep gives each copy a new date,
 // so the age check accepts all of them, and the first one after the record's expiry would pay again.
 //
-// The promise: a duplicate that is dated at least a day later than the original keeps the record for the window after
-// that date. An earlier duplicate is the ordinary kind, such as a redelivery, and costs no write.
+// The promise: a duplicate that is dated at least a day after the original and its first claim keeps the record for the
+// window after that date. An earlier duplicate is the ordinary kind, such as a redelivery, and costs no write. A copy
+// that is rejected for its different body counts too, because it would run in the same way once the record expired.
 //
 // A program may rely on the expiry to run something again, for example once a week. The promise therefore does not
 // cover a repeatable job, or a window that is shorter than the default.
@@ -47,8 +48,8 @@ func (r Rules) expiresTooSoonFor(rec *store.Record, datedAt, now time.Time) bool
 		return r.windowIfPostdated(datedAt, now)-r.MaxClockSkew > rec.Window
 	}
 	needed := r.windowEndAfter(datedAt, now)
-	// rec.Window includes the time by which the original was postdated, and EndedAt stands in for any other date.
-	isOrdinary := needed.Before(rec.EndedAt.Add(rec.Window).Add(extensionStep))
+	// rec.Window includes the time by which the original was postdated, and CreatedAt stands in for any other date.
+	isOrdinary := needed.Before(rec.CreatedAt.Add(rec.Window).Add(extensionStep))
 	return !isOrdinary && needed.After(rec.ExpiresAt)
 }
 

@@ -76,7 +76,7 @@ func TestOutcomeWithABlindLookupNeedsAnOperatorWhoMustNotTrustTheSearch(t *testi
 		previewed := must(b.PlanDecision(rec, dec)).Revision
 		missed := rules.Payment{Key: store.Key{Tenant: "another-tenant", Operation: "refund", ID: "b"}, Step: "pay"}
 		rec = must(engine.FromClient(b.Dedupe).ApplyEvent(t.Context(), rec,
-			rules.MarkMissed{Owner: rec.Lease.Owner, Missed: missed}))
+			rules.MarkMissed{Owner: rec.Lease.Owner, Missed: []rules.Payment{missed}}))
 
 		advice := b.Advise(rec)
 		for _, text := range []string{

@@ -66,7 +66,7 @@ func (w *world) promise(date time.Time) {
 
 // acknowledge makes the promise to a duplicate. If the operation is running again, that run makes its own.
 func (w *world) acknowledge(date time.Time) {
-	if w.rec.Terminal() && date.Sub(optionaltime.Latest(w.datedAt, w.rec.EndedAt)) >= day {
+	if w.rec.Terminal() && date.Sub(optionaltime.Latest(w.datedAt, w.rec.CreatedAt)) >= day {
 		w.promise(date)
 	}
 }
@@ -167,10 +167,10 @@ type workerKey struct {
 }
 
 type recordKey struct {
-	state                                   store.State
-	owner                                   string
-	window, endedAt, expiresAt, lockedUntil time.Duration
-	isImported, isErased, mayHaveEffect     bool
+	state                                     store.State
+	owner                                     string
+	window, createdAt, expiresAt, lockedUntil time.Duration
+	isImported, isErased, mayHaveEffect       bool
 }
 
 func (w *world) key() stateKey {
@@ -179,7 +179,7 @@ func (w *world) key() stateKey {
 			return recordKey{}
 		}
 		return recordKey{
-			rec.State, rec.Lease.Owner, rec.Window, rec.EndedAt.Sub(w.now), rec.ExpiresAt.Sub(w.now),
+			rec.State, rec.Lease.Owner, rec.Window, rec.CreatedAt.Sub(w.now), rec.ExpiresAt.Sub(w.now),
 			rec.Lease.LockedUntil.Sub(w.now), rec.Imported, rec.Result != nil && rec.Result.Omitted != "",
 			rec.MayHaveUnrecordedEffect(),
 		}

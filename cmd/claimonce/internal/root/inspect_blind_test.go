@@ -14,7 +14,7 @@ import (
 	"github.com/claimonce/claimonce/store/dynamo"
 )
 
-var otherTenantsKey = store.Key{Tenant: "other-tenant", Operation: "refund", ID: "other-order"}
+const otherTenantsPayment = `[{"key":{"Tenant":"other-tenant","Operation":"refund","ID":"other-order"},"step":"pay"}]`
 
 func TestToolsReportABlindLookupWithoutTheKeyOfTheMissedPayment(t *testing.T) {
 	withCLI(t, func(t *testing.T, h *harness) {

@@ -177,7 +177,7 @@ func recordInState(name string, key dedupe.Key) store.Record {
 	case "held after an outage":
 		rec.Reconcile = store.ReconcileLease{Owner: "hold", Until: now.Add(time.Minute)}
 	case "lookup misses payments":
-		rec.Reconcile = store.ReconcileLease{MissedKey: otherTenantsKey.StoreID(), MissedStep: "pay"}
+		rec.Reconcile = store.ReconcileLease{Missed: otherTenantsPayment}
 	case "not found yet":
 		rec.Reconcile = store.ReconcileLease{Owner: "hold", Until: now.Add(time.Minute), SearchedAt: now}
 	case "confirming a decline":
