@@ -45,9 +45,9 @@ func TestReadBeforeEachPaymentKeepsARefundOutOfAnOutage(t *testing.T) {
 		}))
 		defer server.Close()
 		b := bank{url: server.URL, send: provider.NewHTTPClient().Do}
-		got := consumertest.New(t).Run(
-			consumer.Config{Operation: "refund", Handler: consumer.Call(b.refundAfterRead), Recovery: dedupe.AtMostOnce()},
-			consumertest.Message("refund-17", Refund{Charge: "ch_1", Cents: 1200}))
+		cfg := config(b)
+		cfg.Handler, cfg.Recovery = consumer.Call(b.refundAfterRead), dedupe.AtMostOnce()
+		got := consumertest.New(t).Run(cfg, consumertest.Message("refund-17", Refund{Charge: "ch_1", Cents: 1200}))
 		if got != consumertest.Completed || payments.Load() != 1 {
 			t.Errorf("status %d: got %v and %d payments, want one completed refund", status, got, payments.Load())
 		}

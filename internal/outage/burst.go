@@ -16,7 +16,8 @@ import (
 // because steps may use different providers. The processes of a reconcile group share their bursts as JSON.
 //
 // Invariants:
-//   - The time fields never move backward, so copies can be combined in any order with [Burst.Merge].
+//   - Within one burst, Since only moves back and the other times only forward, so copies can be combined in any order
+//     with [Burst.Merge].
 //   - Each list is sorted by time, and is replaced rather than modified.
 type Burst struct {
 	Since    time.Time `json:"since,omitzero"`
@@ -26,7 +27,7 @@ type Burst struct {
 	// During holds the last successes before Last. They reveal a search that indexes new payments before older ones.
 	During []Control `json:"during,omitzero"`
 	After  []Control `json:"after,omitzero"` // the first successes after Last, other than retries
-	// Retried holds successful retries of the burst's own payments. Unlike the other controls, they cannot come from a
+	// Retried holds successful retries of the burst's own payments. Unlike the other controls, they rarely come from a
 	// bank or tenant that was healthy all along.
 	Retried []Control `json:"retried,omitzero"`
 	Recent  Control   `json:"recent,omitzero"` // renewed regularly, in case the burst never ends
@@ -67,7 +68,8 @@ const (
 	quietPeriod   = 2  // how long after Last a burst is over, and the time between probes
 	mergeGap      = 5  // bursts that are closer together count as one
 	renewalPeriod = 10 // how often Recent is renewed
-	// longestWait is how long an outcome waits for evidence that may never come. It equals the default MaxSearchLag.
+	// longestWait is how long an outcome waits for evidence that may never come, such as a probe. A hold has no limit
+	// while the search is known to lag.
 	longestWait = 60
 	// longestHold is longestWait for a hold, which begins only when the first lookup is due.
 	longestHold = 55
@@ -81,8 +83,8 @@ func (b Burst) AwaitsSuccess() bool {
 	return b.IsOpen() && len(controlsAfter(b.Last, b.After, b.Retried)) == 0
 }
 
-// Includes reports whether rec's operation began before the burst ended. That takes in older operations, because a
-// failing search can hide payments from before the outage.
+// Includes reports whether rec's operation began before the burst ended, or up to lateShare after it. That takes in
+// older operations, because a failing search can hide payments from before the outage.
 func (b Burst) Includes(rec *store.Record, p rules.Pace) bool {
 	return !b.Last.IsZero() && rec.CreatedAt.Sub(b.Last) <= p.Minutes(lateShare)
 }

@@ -14,11 +14,11 @@ import (
 const (
 	minBurstSize = 5  // the fewest payments with unknown outcomes that make a burst
 	burstSpread  = 10 // at least one in this many recent calls must have an unknown outcome
-	// Failures in close succession are a burst whatever their share. Each adds runWeight to a score, and each success
-	// subtracts one. This catches an outage that blocks a few ordered groups, whose few calls never outweigh the
-	// earlier successes.
-	runWeight    = 3
-	runThreshold = runWeight * minBurstSize
+	// Failures in close succession are a burst whatever their share. Each adds failureScore to a score, and each
+	// success subtracts one. This catches an outage that blocks a few ordered groups, whose few calls never outweigh
+	// the earlier successes.
+	failureScore = 3
+	burstScore   = failureScore * minBurstSize
 
 	minRecentCalls = 50  // A quiet process does not halve its counts until it has made this many calls.
 	forgetAfter    = 30  // minutes without a failure after which earlier failures no longer count
@@ -32,8 +32,8 @@ type BurstCounters map[string]*BurstCounter
 type BurstCounter struct {
 	Burst Burst // what this process has seen, merged with what it has learned from others
 
-	calls, unknown      int // both are halved every minute
-	run                 int // the score; see runWeight
+	calls, unknown      int // both are halved every minute, from minRecentCalls up
+	score               int // see failureScore
 	halvedAt, countedAt time.Time
 
 	answeredAt     time.Time // the last call whose outcome was known
@@ -123,7 +123,7 @@ func (c *BurstCounter) Learn(b Burst, p rules.Pace) {
 	wasOpen := c.Burst.IsOpen()
 	c.Burst = c.Burst.Merge(b, p)
 	if wasOpen && !c.Burst.IsOpen() { // Otherwise the next isolated failure would revive the burst.
-		c.unknown, c.run, c.failedPayments = 0, 0, 0
+		c.unknown, c.score, c.failedPayments = 0, 0, 0
 	}
 }
 
@@ -133,7 +133,7 @@ func (c *BurstCounter) countCall(now time.Time, p rules.Pace) {
 		c.calls, c.unknown, c.halvedAt = c.calls/2, c.unknown/2, now
 	}
 	if c.unknown > 0 && now.Sub(c.countedAt) > p.Minutes(forgetAfter) {
-		c.unknown, c.run = 0, 0
+		c.unknown, c.score = 0, 0
 	}
 	c.calls++
 }
@@ -141,12 +141,12 @@ func (c *BurstCounter) countCall(now time.Time, p rules.Pace) {
 func (c *BurstCounter) countFailure(now time.Time, p rules.Pace) {
 	c.countCall(now, p)
 	c.unknown++
-	c.run = min(c.run+runWeight, runThreshold)
+	c.score = min(c.score+failureScore, burstScore)
 	c.countedAt = now
 }
 
 func (c *BurstCounter) isBurst(now time.Time, p rules.Pace) bool {
-	many := c.run >= runThreshold || c.unknown >= minBurstSize && c.unknown*burstSpread >= c.calls
+	many := c.score >= burstScore || c.unknown >= minBurstSize && c.unknown*burstSpread >= c.calls
 	return many && now.Sub(c.countedAt) <= p.Minutes(forgetAfter)
 }
 
@@ -202,7 +202,7 @@ func (c *BurstCounter) noteFailure(a Attempt, many bool, now time.Time, p rules.
 // countAnswer counts a call whose outcome is known. While no burst is open, it only adjusts the counts.
 func (c *BurstCounter) countAnswer(a Attempt, s store.Step, now time.Time, p rules.Pace) (changed bool) {
 	c.countCall(now, p)
-	c.run = max(c.run-1, 0)
+	c.score = max(c.score-1, 0)
 	wasUnknown := slices.ContainsFunc(a.Claimed.Steps, func(o store.Step) bool {
 		return o.Name == s.Name && o.State == store.StepUnknown
 	})

@@ -4,33 +4,41 @@
 // the wait that [rules.ResendAt] demands, so the promise of MaxSearchLag holds without it. Its rules are heuristics
 // that limit the damage if a search lags for longer than was promised, and that keep payments out of an outage.
 //
-// The package is closed: a new heuristic must replace an old one.
+// Don't add to these rules. A new heuristic must replace an old one.
 //
 // # Terms
 //
 //   - A burst is a period in which many calls of one step end with unknown outcomes.
 //   - A control is a payment that succeeded during or after a burst, so a search that has caught up must find it.
-//   - A probe is a held payment that is resent ahead of the others. Unlike other controls, it cannot come from a bank
-//     that was healthy all along.
-//   - A sample is one of the process's own recent successes, with or without a burst.
+//   - A probe is a held payment that is resent ahead of the others. It is one of the burst's own payments, so it
+//     rarely belongs to a bank that was healthy all along, as other controls may.
+//   - A sample is one of the process's own recent successes, with or without a burst. If the lookup function misses
+//     all of them, the waiting record is marked with the keys of three; see [rules.MarkMissed].
 //
 // # When a payment is resent
 //
 // A reconciler resends a payment with an unknown outcome only if all of the following are true, and a search that began
 // afterward finds nothing:
 //
-//  1. MaxSearchLag has passed since its first lookup was due. That is the promise, which package rules keeps.
-//  2. If every call failed during a burst, MaxSearchLag has also passed since the burst's last failure.
-//  3. No burst holds the payment, or it is chosen as the probe. phase.go names what a burst waits for, and
-//     [Burst.Judge] lists the payments that don't have to wait with it.
-//  4. The lookup function does not miss all of the samples, and finds one of the payments that the record names, if any.
+//  1. MaxSearchLag has passed since its lease expired and maxLatency passed. That is the promise, which the
+//     reconciler keeps whatever this package says.
+//  2. If every call failed during a burst that is still open, MaxSearchLag has also passed since its last failure.
+//  3. No burst holds the payment, or it is chosen as the probe. phase.go names what a burst waits for, and the method
+//     exempts lists the payments that don't have to wait with it.
+//  4. The lookup function does not miss all of the samples. If the record is marked, it finds one of those payments.
+//
+// With the default MaxSearchLag, a payment has waited for so long by then that it is exempt once the search shows the
+// controls. A probe is needed mainly if no other payment has succeeded, or if MaxSearchLag is short.
+//
+// Under reconcile.Void, the lookup function also makes the provider reject a payment's key, so it must not be called
+// for a control or a sample. Conditions 1 and 2 still apply, and [Burst.JudgeVoid] replaces the others.
 //
 // A search that finds the payment settles it at any time, and so does an operator.
 //
 // # What each rule is for
 //
-// The figures count second payments with each rule switched on and off. They come from the release of format 1.3, in
-// the set of random simulated incidents that needs the rule most, so compare them only within a row.
+// The figures count second payments with each rule switched on and off. Each row comes from the set of 50 to 100
+// random simulated incidents that needs its rule most, so compare the figures only within a row.
 //
 //	rule                       file            on   off  protects against
 //	noticing bursts            count.go        28   648  everything that the next four rules do
@@ -45,6 +53,8 @@
 //
 // # Reading order
 //
-// burst.go, phase.go, verdict.go and count.go are pure. [Watch] adds the locks, the clock, the searches and the record
-// that processes share, in watch.go and judge.go. samples.go and searchfirst.go each contain one rule.
+// burst.go, phase.go, verdict.go and count.go use no locks, clocks or I/O. [Watch] adds those, and the record that
+// processes share, in watch.go and judge.go. samples.go and searchfirst.go each contain one rule. Durations are given
+// in minutes at a [rules.Pace], which is a real minute except in tests. A record's Lease.HeartbeatAt, its worker's last
+// write, stands for the time of its call.
 package outage

@@ -150,7 +150,7 @@ func (w Watch) testSamples(
 	return missed
 }
 
-// missedSamples returns the samples that find misses, or nil if it finds one. A failed search is no evidence either way.
+// missedSamples returns the samples that find misses, or nil if it finds one. A failed search is no evidence.
 func (w Watch) missedSamples(
 	ctx context.Context, rec *store.Record, samples []sample, maxSearchLag time.Duration, find Finder,
 ) (missed []sample) {

@@ -30,12 +30,12 @@ type SendPlan uint8
 const (
 	SendAtOnce   SendPlan = iota
 	SendIfSearch          // Search, and withhold the payment if that fails.
-	SendAnyway            // Search only to learn whether the search has recovered together with the payments.
+	SendAnyway            // Search, but send even if that fails. The result shows whether the search has recovered too.
 )
 
 // searchFirst is a [BurstCounter]'s state for the rule.
 type searchFirst struct {
-	unsearchedAt time.Time // when the run became long enough, or a payment was last sent without a search since
+	unsearchedAt time.Time // when the rule started, or last let a payment go without a search
 	withheld     bool      // the last search failed
 	suspendedAt  time.Time
 }

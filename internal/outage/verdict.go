@@ -100,8 +100,8 @@ func (b Burst) judgeAsProbe(rec *store.Record, now time.Time, p rules.Pace) Verd
 	switch {
 	case now.Before(b.nextProbeAt(rec, now, p)):
 		return Doubt
-	// A declined payment is never resent, so it cannot be the probe. It has let the other payments go first, and if all
-	// of their retries were declined too, no further evidence will come.
+	// "Not found" would only confirm this payment's decline, so it cannot be the probe. It has let the other payments
+	// go first, and if all of their retries were declined too, no further evidence will come.
 	case rules.IsDeclineUnconfirmed(rec):
 		return Believe
 	}
@@ -117,7 +117,7 @@ func hasWaitedLong(rec *store.Record, now time.Time, p rules.Pace) bool {
 }
 
 // JudgeVoid is like [Burst.Judge] for a lookup function that blocks keys. Such a function must not be called for a
-// control, so the outcome waits for as long as the burst lasted instead.
+// control, so the outcome waits for as long as the burst lasted instead, up to longestWait.
 func (b Burst) JudgeVoid(rec *store.Record, now time.Time, p rules.Pace) Verdict {
 	calledAt, longest := rec.Lease.HeartbeatAt, p.Minutes(longestWait)
 	switch {

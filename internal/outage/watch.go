@@ -31,8 +31,8 @@ const (
 	burstSearchPause   = 1.0 / 3 // after a search that found no control
 )
 
-// A Host is the engine through which a [Watch] reads the time and the shared record. It deliberately offers no way to
-// write an operation's record.
+// A Host is the engine through which a [Watch] reads the time and the shared record. Keep it free of any method that
+// changes an operation's record.
 type Host interface {
 	Now() time.Time
 	LaterNow() time.Time

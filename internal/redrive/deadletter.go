@@ -421,7 +421,8 @@ func redriveOutcomeOf(reason string, rec store.Record, risky bool, now time.Time
 			"the record may have expired, or be stored under another key, operation or tenant"
 	case triage.IsStuckOnDecline(rec):
 		return Blocked, "a decline followed an unknown outcome, so a redrive would get the same answer: if the " +
-			"provider confirms that no attempt took effect, allow a retry, which lets the decline stand, and then redrive"
+			"provider confirms that no attempt took effect, allow a retry, which lets the decline stand, " +
+			"and then redrive"
 	case triage.IsTooLateToRepeat(rec, now):
 		return Blocked, "an earlier attempt may have taken effect, and the provider may have forgotten " +
 			"its downstream key: " + dlqmeta.RedriveAdvice(deadletter.OutcomeUnknown)

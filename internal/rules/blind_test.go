@@ -44,7 +44,8 @@ func TestNotFoundCountsOnlyAfterAMissedPaymentIsFound(t *testing.T) {
 		basetest.WantEqual(t, "still named", slices.Equal(rules.MissedPayments(r.rec), missedPayments), true)
 	}
 	basetest.WantEqual(t, "not found", r.apply(notFound), outcome.NotAllowed)
-	basetest.WantEqual(t, "wait", r.WaitOf(r.rec, r.now), rules.Wait{Cause: rules.CauseBlindLookup, NeedsOperator: true})
+	want := rules.Wait{Cause: rules.CauseBlindLookup, NeedsOperator: true}
+	basetest.WantEqual(t, "wait", r.WaitOf(r.rec, r.now), want)
 
 	r.apply(rules.MarkMissed{Owner: "owner", Found: missedPayment, Missed: []rules.Payment{laterPayment}})
 	basetest.WantEqual(t, "not found while another is missed", r.apply(notFound), outcome.NotAllowed)

@@ -106,10 +106,12 @@ func (w *world) finish(i int, end rules.Event, mutate mutant) {
 
 func workerEvents(i int, mutate mutant) (all []event) {
 	for _, offset := range []time.Duration{-20 * day, 0, 40 * day} {
-		all = append(all, event{fmt.Sprintf("worker %d receives %v", i, offset), func(w *world) { w.deliver(i, offset) }})
+		name := fmt.Sprintf("worker %d receives %v", i, offset)
+		all = append(all, event{name, func(w *world) { w.deliver(i, offset) }})
 	}
 	owner := fmt.Sprint(i)
-	for _, end := range []rules.Event{rules.Complete{Owner: owner, Result: result}, rules.FailPermanently{Owner: owner}} {
+	ends := []rules.Event{rules.Complete{Owner: owner, Result: result}, rules.FailPermanently{Owner: owner}}
+	for _, end := range ends {
 		all = append(all, event{
 			fmt.Sprintf("worker %d extends or sends %s", i, end.Name()), func(w *world) { w.finish(i, end, mutate) },
 		})
