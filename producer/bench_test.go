@@ -36,7 +36,7 @@ func BenchmarkEnqueue(b *testing.B) {
 			})
 		}
 		b.Run("kafka/"+strconv.Itoa(n), func(b *testing.B) {
-			brokers, topic := createTopic(b)
+			brokers, topic := createTopic(b, nil)
 			client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.DefaultProduceTopic(topic))
 			if err != nil {
 				b.Fatal(err)
@@ -107,7 +107,7 @@ func produceByHand(ctx context.Context, client *kgo.Client, jobs []producer.Job[
 }
 
 // createTopic creates a topic and its dead-letter topic, in CLAIMONCE_KAFKA_BROKERS or else on a fake broker.
-func createTopic(tb testing.TB) (brokers []string, topic string) {
+func createTopic(tb testing.TB, configs map[string]*string) (brokers []string, topic string) {
 	tb.Helper()
 	brokers, topic = strings.Split(os.Getenv("CLAIMONCE_KAFKA_BROKERS"), ","), "jobs-"+rand.Text()
 	if brokers[0] == "" {
@@ -120,7 +120,7 @@ func createTopic(tb testing.TB) (brokers []string, topic string) {
 		tb.Fatal(err)
 	}
 	defer client.Close()
-	created, err := kadm.NewClient(client).CreateTopics(tb.Context(), 4, -1, nil, topic, topic+".dead")
+	created, err := kadm.NewClient(client).CreateTopics(tb.Context(), 4, -1, configs, topic, topic+".dead")
 	if err := errors.Join(err, created.Error()); err != nil {
 		tb.Fatal(err)
 	}

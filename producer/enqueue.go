@@ -8,12 +8,15 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strconv"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
+	"github.com/claimonce/claimonce/internal/broker/dlqmeta"
+	"github.com/claimonce/claimonce/internal/broker/sendbatch"
 	"github.com/claimonce/claimonce/internal/keytext"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/queue"
@@ -29,7 +32,8 @@ type Job[T any] struct {
 	// A key is any visible text of 1 to 255 characters that does not begin or end with a space or a quote.
 	Key string
 	// Body is the handler's argument, and is sent as JSON. Build the same value whenever you enqueue Key, because a
-	// worker dead-letters a duplicate whose body differs.
+	// worker dead-letters a duplicate whose body differs. Convert times to UTC, because the same instant in another
+	// zone is a different body. Pass encoded JSON as a [json.RawMessage], because a []byte is sent as a base64 string.
 	Body T
 
 	// Operation selects the handler if the worker has routes. A worker dead-letters a job for another operation.
@@ -40,8 +44,20 @@ type Job[T any] struct {
 	// Group makes jobs run in the order in which they were enqueued. It is the message group on a FIFO queue, and the
 	// record key on Kafka. A standard SQS queue keeps no order, so Enqueue refuses a Group for one.
 	//
+	// Kafka clients don't all map a key to the same partition. If a program that uses librdkafka or sarama sends to the
+	// same group, add a kgo.RecordPartitioner that matches it to the sender's Options, or the group loses its order.
+	//
 	// By default, each job has its own group.
 	Group string
+	// Attributes carry metadata such as a correlation ID, as SQS attributes or Kafka headers. The handler reads them
+	// from consumer.MessageFromContext. A worker doesn't compare them, so it skips a duplicate whose attributes differ.
+	// Put anything that affects the work in Body.
+	//
+	// On SQS, a job can have four besides traceparent and tracestate, and empty values are omitted. The names that
+	// claimonce uses, such as Tenant and Idempotency-Key, are reserved. Enqueue never modifies the map.
+	//
+	// The default is none.
+	Attributes map[string]string
 	// CreatedAt is when the work first became due, and is sent as the Operation-Created-At attribute. Set it to a saved
 	// time if you might enqueue the job again after its record has expired. The worker then dead-letters the job as too
 	// old instead of running it a second time.
@@ -55,8 +71,8 @@ type Job[T any] struct {
 //
 // Enqueue checks every job first, and sends nothing if one is invalid or too large. The error then wraps
 // [dedupe.ErrMissingKey] or [dedupe.ErrMalformedKey] for a bad key, and [dedupe.ErrKeyReuse] if two jobs have the same
-// key but different bodies. After any other error, some jobs may have been sent. It is always safe to repeat the call
-// with the same jobs, because the worker skips duplicates.
+// key but different bodies or attributes. After any other error, some jobs may have been sent. It is always safe to
+// repeat the call with the same jobs, because the worker skips duplicates.
 //
 // Jobs are sent in batches. The jobs of one Group are sent one request after another, so that none can overtake a job
 // that the broker has rejected.
@@ -92,9 +108,9 @@ func newBatch[T any](to string, jobs []Job[T]) (store.OutboxBatch, error) {
 		m, err := job.message(to, now)
 		if first, ok := firstWithKey[job.key()]; !ok {
 			firstWithKey[job.key()] = i
-		} else if err == nil && !bytes.Equal(m.Body, batch.Messages[first].Body) {
-			err = fmt.Errorf("%w: job %d has the same key but another body; give each job its own key",
-				dedupe.ErrKeyReuse, first+1)
+		} else if err == nil {
+			err = checkIsDuplicate(first, bytes.Equal(m.Body, batch.Messages[first].Body),
+				maps.Equal(job.Attributes, jobs[first].Attributes))
 		}
 		if err != nil {
 			return batch, fmt.Errorf("job %d of %d: %w", i+1, len(jobs), err)
@@ -102,10 +118,35 @@ func newBatch[T any](to string, jobs []Job[T]) (store.OutboxBatch, error) {
 		m.ID = idPrefix + strconv.Itoa(i)
 		if !hasOneTenant && job.Tenant != "" {
 			m.Attributes = map[string]string{queue.DefaultTenantAttribute: job.Tenant}
+			maps.Copy(m.Attributes, job.Attributes)
 		}
 		batch.Messages[i] = m
 	}
 	return batch, nil
+}
+
+// checkIsDuplicate refuses a job that has the key of the job at index first but differs from it, because only one of
+// them would run.
+func checkIsDuplicate(first int, hasSameBody, hasSameAttributes bool) error {
+	switch {
+	case !hasSameBody:
+		return fmt.Errorf("%w: job %d has the same key but another body; give each job its own key",
+			dedupe.ErrKeyReuse, first+1)
+	case !hasSameAttributes:
+		return fmt.Errorf("%w: job %d has the same key but other Attributes; "+
+			"remove the duplicate, and use different keys only for different work", dedupe.ErrKeyReuse, first+1)
+	}
+	return nil
+}
+
+// checkAttributeNames does not leave the check to the sender, which would accept a Tenant attribute as the job's own.
+func checkAttributeNames(attributes map[string]string) error {
+	for name := range attributes {
+		if sendbatch.IsSetBySender(name) || dlqmeta.IsReservedAttribute(name) {
+			return fmt.Errorf("the attribute %.64q is reserved; use another name, or the Job's field for it", name)
+		}
+	}
+	return nil
 }
 
 // key returns the key that a worker will claim. If the job names no operation, a stand-in makes the key valid.
@@ -114,7 +155,8 @@ func (j Job[T]) key() dedupe.Key {
 }
 
 func (j Job[T]) message(to string, now time.Time) (store.OutboxMessage, error) {
-	if err := cmp.Or(j.key().Validate(), keytext.CheckNoPlaceholder(j.Key)); err != nil {
+	err := cmp.Or(j.key().Validate(), keytext.CheckNoPlaceholder(j.Key), checkAttributeNames(j.Attributes))
+	if err != nil {
 		return store.OutboxMessage{}, err
 	}
 	if j.CreatedAt.UTC().Year() > rules.MaxYear {
@@ -136,6 +178,7 @@ func (j Job[T]) message(to string, now time.Time) (store.OutboxMessage, error) {
 	}
 	return store.OutboxMessage{
 		To: to, Operation: j.Operation, Key: j.Key, Group: j.Group, Body: body, CreatedAt: j.CreatedAt,
+		Attributes: maps.Clone(j.Attributes), // A sender that wraps another may add to them.
 	}, nil
 }
 
@@ -146,7 +189,7 @@ func hasOnlyUnexportedFields(body any) bool {
 }
 
 func validate(sender store.Sender, batch store.OutboxBatch) error {
-	hasOwnTenant := func(m store.OutboxMessage) bool { return m.Attributes != nil }
+	hasOwnTenant := func(m store.OutboxMessage) bool { return m.Attributes[queue.DefaultTenantAttribute] != "" }
 	switch {
 	case sender == nil:
 		return errors.New("the sender is nil; use sqs.NewSender or kafka.NewSender")

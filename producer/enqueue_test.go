@@ -40,16 +40,20 @@ func TestInvalidJobStopsTheWholeCall(t *testing.T) {
 		want error
 		text string
 	}{
-		"no key":       {producer.Job[any]{Body: 1}, dedupe.ErrMissingKey, "empty or blank"},
-		"padded key":   {producer.Job[any]{Key: "b ", Body: 1}, dedupe.ErrMalformedKey, "space"},
-		"long key":     {producer.Job[any]{Key: strings.Repeat("b", 256), Body: 1}, dedupe.ErrMalformedKey, "255"},
-		"placeholder":  {producer.Job[any]{Key: "<aws.scheduler.x>", Body: 1}, dedupe.ErrMissingKey, "placeholder"},
-		"tenant":       {producer.Job[any]{Key: "b", Body: 1, Tenant: "a\n"}, dedupe.ErrMalformedKey, "tenant"},
-		"operation":    {producer.Job[any]{Key: "b", Body: 1, Operation: " a"}, dedupe.ErrMalformedKey, "operation"},
-		"reused key":   {producer.Job[any]{Key: "a", Body: 2}, dedupe.ErrKeyReuse, "job 1 has the same key"},
-		"nil body":     {producer.Job[any]{Key: "b"}, nil, "use struct{}"},
-		"hidden body":  {producer.Job[any]{Key: "b", Body: &struct{ id int }{1}}, nil, "no exported field"},
-		"wrong unit":   {producer.Job[any]{Key: "b", Body: 1, CreatedAt: time.Unix(1.8e12, 0)}, nil, "unit"},
+		"no key":      {producer.Job[any]{Body: 1}, dedupe.ErrMissingKey, "empty or blank"},
+		"padded key":  {producer.Job[any]{Key: "b ", Body: 1}, dedupe.ErrMalformedKey, "space"},
+		"long key":    {producer.Job[any]{Key: strings.Repeat("b", 256), Body: 1}, dedupe.ErrMalformedKey, "255"},
+		"placeholder": {producer.Job[any]{Key: "<aws.scheduler.x>", Body: 1}, dedupe.ErrMissingKey, "placeholder"},
+		"tenant":      {producer.Job[any]{Key: "b", Body: 1, Tenant: "a\n"}, dedupe.ErrMalformedKey, "tenant"},
+		"operation":   {producer.Job[any]{Key: "b", Body: 1, Operation: " a"}, dedupe.ErrMalformedKey, "operation"},
+		"reused key":  {producer.Job[any]{Key: "a", Body: 2}, dedupe.ErrKeyReuse, "job 1 has the same key"},
+		"nil body":    {producer.Job[any]{Key: "b"}, nil, "use struct{}"},
+		"hidden body": {producer.Job[any]{Key: "b", Body: &struct{ id int }{1}}, nil, "no exported field"},
+		"wrong unit":  {producer.Job[any]{Key: "b", Body: 1, CreatedAt: time.Unix(1.8e12, 0)}, nil, "unit"},
+		"other attributes": {
+			producer.Job[any]{Key: "a", Body: 1, Attributes: map[string]string{"Amount": "2"}},
+			dedupe.ErrKeyReuse, "other Attributes",
+		},
 		"invalid body": {producer.Job[any]{Key: "b", Body: func() {}}, nil, "encode the Body"},
 	} {
 		var sent []store.OutboxMessage

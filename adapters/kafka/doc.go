@@ -1,5 +1,5 @@
 // Package kafka lets a consumer read Kafka topics as a member of a consumer group. It also provides a [Sender] that
-// publishes outbox messages.
+// publishes jobs and outbox messages.
 //
 //	cfg.Source = kafka.Topic("refunds", kafka.Config{
 //		Brokers: []string{"localhost:9092"}, Group: "refunds", DeadLetter: "refunds.dead",

@@ -1,4 +1,5 @@
-// Package sqs lets a consumer read an Amazon SQS queue, standard or FIFO. Its [Sender] publishes outbox messages.
+// Package sqs lets a consumer read an Amazon SQS queue, standard or FIFO. Its [Sender] publishes jobs and outbox
+// messages.
 //
 //	cfg.Source = sqs.Queue(queueURL)          // cfg is a consumer.Config
 //	cfg.Source = sqs.Queue(queueURL, sqs.SNS) // if the messages come through an SNS topic

@@ -3,11 +3,12 @@ package sqs
 import (
 	"crypto/rand"
 	"fmt"
-	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/claimonce/claimonce/internal/broker/sqsmessage"
 )
 
 const fifoSuffix = ".fifo"
@@ -15,7 +16,7 @@ const fifoSuffix = ".fifo"
 // isFIFO reports whether queueURL refers to a FIFO queue. The suffix is enough to tell, because the name of a standard
 // queue cannot contain a dot.
 // https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_CreateQueue.html
-func isFIFO(queueURL string) bool { return strings.HasSuffix(queueURL, fifoSuffix) }
+func isFIFO(queueURL string) bool { return sqsmessage.IsFIFO(queueURL) }
 
 // checkSameQueueType checks that both queues are FIFO or both are standard. SQS enforces this for a redrive policy, but
 // SQS-compatible servers do not, so a mismatch would otherwise go unnoticed until the first message is dead-lettered.

@@ -3,7 +3,8 @@
 //	tel, err := telemetry.New(telemetry.Config{System: telemetry.SQS, Destination: "refunds"})
 //	worker, err := tel.NewConsumer(cfg)
 //
-// Without a consumer, use [Telemetry.InstrumentDedupe] and [Telemetry.InstrumentReconciler].
+// Without a consumer, use [Telemetry.InstrumentDedupe] and [Telemetry.InstrumentReconciler]. In a program that
+// enqueues jobs, use [Telemetry.InstrumentSender].
 //
 // This package's API is promised: it changes only as docs/upgrading.md allows.
 //

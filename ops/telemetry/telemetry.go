@@ -81,7 +81,7 @@ func (t *Telemetry) InstrumentConsumer(cfg consumer.Config) consumer.Config {
 // InstrumentDedupe returns cfg with telemetry callbacks added. Use it for a dedupe client that runs without a consumer,
 // for example with [dedupe.Do].
 func (t *Telemetry) InstrumentDedupe(cfg dedupe.Config) dedupe.Config {
-	cfg.Sender = t.newTracingSender(cfg.Sender)
+	cfg.Sender = t.InstrumentSender(cfg.Sender)
 	if cfg.Trace == nil {
 		cfg.Trace = formatTraceparent
 	}

@@ -4,21 +4,17 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
-	"maps"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
-	"go.opentelemetry.io/otel/propagation"
 	semconv "go.opentelemetry.io/otel/semconv/v1.45.0"
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/queue"
-	"github.com/claimonce/claimonce/store"
 )
 
 type deliverySpanKey struct{}
@@ -152,40 +148,4 @@ func (c messageTraceCarrier) Keys() []string {
 		names[i] = a.Name
 	}
 	return names
-}
-
-// tracingSender injects the delivery's trace context into outbox messages so that their consumers continue the trace.
-// It does not change the messages' keys.
-type tracingSender struct {
-	store.Sender
-
-	propagator propagation.TextMapPropagator
-}
-
-func (t *Telemetry) newTracingSender(s store.Sender) store.Sender {
-	if s == nil {
-		return nil
-	}
-	return tracingSender{s, t.cfg.Propagator}
-}
-
-// Send implements [store.Sender]. It omits the trace context if adding it would exceed a broker limit, such as SQS's
-// ten attributes per message.
-func (s tracingSender) Send(ctx context.Context, batch store.OutboxBatch) error {
-	carrier := propagation.MapCarrier{}
-	s.propagator.Inject(ctx, carrier)
-	if len(carrier) == 0 {
-		return s.Sender.Send(ctx, batch)
-	}
-	traced := batch
-	traced.Messages = slices.Clone(batch.Messages)
-	for i, m := range traced.Messages {
-		attrs := maps.Clone(map[string]string(carrier))
-		maps.Copy(attrs, m.Attributes) // attributes set by the handler take precedence
-		traced.Messages[i].Attributes = attrs
-	}
-	if s.Validate(traced) != nil {
-		traced = batch
-	}
-	return s.Sender.Send(ctx, traced)
 }

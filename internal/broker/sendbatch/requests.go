@@ -4,6 +4,8 @@ import (
 	"errors"
 	"slices"
 	"sync"
+
+	"github.com/claimonce/claimonce/store"
 )
 
 // An Item is a message in its broker's form.
@@ -12,6 +14,8 @@ type Item[T any] struct {
 	Group string // the items of a group are sent in order; empty if the order doesn't matter
 	Size  int
 	Value T
+
+	index int // the message's position in its batch
 }
 
 // Limits describe the requests to one destination.
@@ -25,14 +29,17 @@ type Broker[T any] struct {
 	Limits func(to string) Limits
 	// Send makes one request, and returns each value's result. It is called concurrently.
 	Send func(to string, values []T) []error
+	// IsRejection reports whether an error from Send is about its message, rather than the request or the destination.
+	IsRejection func(error) bool
 }
 
-// SendAll sends items, and returns the distinct errors. Destinations don't wait for each other.
+// SendAll sends items, which hold the messages of batch in the same order. It returns the distinct errors, and names
+// the messages that were rejected. Destinations don't wait for each other.
 //
 // An item is sent only after the previous one of its group has been accepted, because a broker may accept one part of a
 // request and reject another. Nothing more is sent to a destination once a request has failed as a whole, so that a
 // long list does not wait for a timeout in each request.
-func (b Broker[T]) SendAll(items []Item[T]) error {
+func (b Broker[T]) SendAll(batch store.OutboxBatch, items []Item[T]) error {
 	var destinations []*destination[T]
 	for i := range items {
 		at := slices.IndexFunc(destinations, func(d *destination[T]) bool { return d.name == items[i].To })
@@ -40,10 +47,14 @@ func (b Broker[T]) SendAll(items []Item[T]) error {
 			at = len(destinations)
 			destinations = append(destinations, &destination[T]{Broker: b, name: items[i].To})
 		}
+		items[i].index = i
 		destinations[at].add(&items[i])
 	}
 	errs := make([]error, len(destinations))
-	inParallel(len(destinations), func(i int) { errs[i] = destinations[i].send() })
+	inParallel(len(destinations), func(i int) {
+		destinations[i].send()
+		errs[i] = destinations[i].failures.join(batch)
+	})
 	return errors.Join(errs...)
 }
 
@@ -71,7 +82,7 @@ type destination[T any] struct {
 	pending      []*Item[T] // what is left of the current round
 	failedGroups map[string]bool
 	stopped      bool
-	errs         []error
+	failures     failures
 }
 
 func (d *destination[T]) add(item *Item[T]) {
@@ -88,7 +99,7 @@ func (d *destination[T]) add(item *Item[T]) {
 	d.rounds[round] = append(d.rounds[round], item)
 }
 
-func (d *destination[T]) send() error {
+func (d *destination[T]) send() {
 	limits := d.Limits(d.name)
 	for _, round := range d.rounds {
 		d.pending = slices.DeleteFunc(round, func(item *Item[T]) bool { return d.failedGroups[item.Group] })
@@ -103,7 +114,6 @@ func (d *destination[T]) send() error {
 			}
 		})
 	}
-	return errors.Join(d.errs...)
 }
 
 // takeRequest removes as many pending items as fit into a request, and at least one.
@@ -124,23 +134,27 @@ func (d *destination[T]) takeRequest(limits Limits) (request []*Item[T]) {
 	return request
 }
 
-// maxErrors limits the errors of a destination, because each may have its own request ID.
-const maxErrors = 5
+// maxRejections stops the sending to a destination that seems to reject everything.
+const maxRejections = 100
 
 func (d *destination[T]) noteResults(request []*Item[T], errs []error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.stopped = d.stopped || !slices.Contains(errs, nil)
+	failedAsAWhole := true
 	for i, err := range errs {
-		if err == nil {
+		switch {
+		case err == nil:
+			failedAsAWhole = false
 			continue
+		case d.IsRejection(err):
+			failedAsAWhole = false
+			d.failures.addRejection(request[i].index, err)
+		default:
+			d.failures.add(err)
 		}
 		if request[i].Group != "" {
 			d.failedGroups[request[i].Group] = true
 		}
-		isSame := func(other error) bool { return other.Error() == err.Error() }
-		if len(d.errs) < maxErrors && !slices.ContainsFunc(d.errs, isSame) {
-			d.errs = append(d.errs, err)
-		}
 	}
+	d.stopped = d.stopped || failedAsAWhole || len(d.failures.rejections) >= maxRejections
 }

@@ -36,6 +36,11 @@ func IsReserved(batch store.OutboxBatch, name string) bool {
 	if name == queue.DefaultTenantAttribute && batch.Key == (store.Key{}) {
 		return false // See store.SenderCapabilities.MixedTenants.
 	}
+	return IsSetBySender(name)
+}
+
+// IsSetBySender reports whether name is one of the attributes that a [Stamper] may add, ignoring case.
+func IsSetBySender(name string) bool {
 	return slices.ContainsFunc([]string{
 		queue.DefaultKeyAttribute, queue.DefaultTenantAttribute, queue.DefaultCreatedAtAttribute,
 		queue.DefaultOperationAttribute, attrtext.SenderKey, attributeReplayed,
@@ -99,7 +104,16 @@ func Validate(
 		if isMisconfigured {
 			err = fmt.Errorf("%w: %w", queue.ErrMisconfigured, err)
 		}
-		return fmt.Errorf("message %d of %d to %s: %w", i+1, len(batch.Messages), path.Base(m.To), err)
+		return fmt.Errorf("%s to %s: %w", describePosition(batch, i), path.Base(m.To), err)
 	}
 	return nil
+}
+
+// describePosition names a message in an error without quoting its key, which may be personal data.
+func describePosition(batch store.OutboxBatch, index int) string {
+	noun := "job"
+	if IsStored(batch) {
+		noun = "message"
+	}
+	return fmt.Sprintf("%s %d of %d", noun, index+1, len(batch.Messages))
 }
