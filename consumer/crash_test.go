@@ -2,6 +2,7 @@ package consumer_test
 
 import (
 	"context"
+	"log/slog"
 	"testing"
 	"time"
 
@@ -57,6 +58,29 @@ func TestRepeatedCrashIsNackedWithAttemptBasedBackoff(t *testing.T) {
 					t.Error("Backoff is not set, so the delay may be lost on restart")
 				}
 			})
+		})
+	}
+}
+
+func TestRepeatedCrashIsLoggedAsAnError(t *testing.T) {
+	t.Parallel()
+	for crashes, want := range map[int]int{1: 0, 2: 1} {
+		inBubble(t, func(t *testing.T, h *harness) {
+			h.SetJobHandler(func(ctx context.Context, _ workertest.OrderPayload) error {
+				return wait(ctx, time.Second)
+			})
+			h.Queue.Send(message("k", `{"amount":1}`))
+			rec := h.crashedTwice("k")
+			if crashes == 1 {
+				rec.Retry.Attempt, rec.ReasonCode = 1, ""
+			}
+			h.Store.Put(rec)
+			log := &logBuffer{}
+			h.Config.Logger = slog.New(slog.NewTextHandler(log, nil))
+			h.Queue.Send(message("k", `{"amount":1}`))
+			h.RunWorkerFor(10 * time.Minute)
+			wantLines(t, log, `level=ERROR msg="the worker died or stalled during consecutive.*key_hash=`, want)
+			h.WantRuns("k", 2)
 		})
 	}
 }
