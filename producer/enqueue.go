@@ -102,7 +102,7 @@ func newBatch[T any](to string, jobs []Job[T]) (store.OutboxBatch, error) {
 	}
 	// A FIFO queue drops a message that has the ID of a recent one, so each call gets new IDs. An ID that was derived
 	// from the key would lose a job that is enqueued again soon after it has failed.
-	idPrefix, now := rand.Text(), time.Now()
+	idPrefix, now := append(make([]byte, 0, 64), rand.Text()...), time.Now()
 	firstWithKey := make(map[dedupe.Key]int, len(jobs))
 	for i, job := range jobs {
 		m, err := job.message(to, now)
@@ -115,7 +115,7 @@ func newBatch[T any](to string, jobs []Job[T]) (store.OutboxBatch, error) {
 		if err != nil {
 			return batch, fmt.Errorf("job %d of %d: %w", i+1, len(jobs), err)
 		}
-		m.ID = idPrefix + strconv.Itoa(i)
+		m.ID = string(strconv.AppendInt(idPrefix, int64(i), 10))
 		if !hasOneTenant && job.Tenant != "" {
 			m.Attributes = map[string]string{queue.DefaultTenantAttribute: job.Tenant}
 			maps.Copy(m.Attributes, job.Attributes)
@@ -162,7 +162,8 @@ func (j Job[T]) message(to string, now time.Time) (store.OutboxMessage, error) {
 	if j.CreatedAt.UTC().Year() > rules.MaxYear {
 		return store.OutboxMessage{}, errors.New("CreatedAt is after the year 9999: check the timestamp's unit")
 	}
-	body, err := json.Marshal(&j.Body) // Through the pointer, so that a MarshalJSON method on *T is used.
+	// Pass a pointer, so that a MarshalJSON method on *T is used. With &j.Body, the whole job would move to the heap.
+	body, err := json.Marshal(new(j.Body))
 	if err != nil {
 		return store.OutboxMessage{}, fmt.Errorf("encode the Body: %w", err)
 	}

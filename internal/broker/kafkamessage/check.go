@@ -3,6 +3,7 @@
 package kafkamessage
 
 import (
+	"fmt"
 	"regexp"
 	"unicode/utf8"
 
@@ -47,10 +48,12 @@ func checkMessage(p *configcheck.Problems, batch store.OutboxBatch, m *store.Out
 		p.AddIf(reason != "", "the header name %q %s", name, reason)
 		p.AddIf(sendbatch.IsReserved(batch, name), "the header %s is set by the sender", name)
 	}
-	p.AddIf(size > maxBytes-ReservedBytes, "body, group and headers total %d bytes; "+
-		"the limit is %d, of which %d are reserved; send a reference, "+
-		"or raise SenderConfig.MaxBytes and all topics' max.message.bytes",
-		size, maxBytes, ReservedBytes)
+	if size > maxBytes-ReservedBytes { // AddIf would allocate its arguments for every message.
+		*p = append(*p, fmt.Errorf("body, group and headers total %d bytes; "+
+			"the limit is %d, of which %d are reserved; send a reference, "+
+			"or raise SenderConfig.MaxBytes and all topics' max.message.bytes",
+			size, maxBytes, ReservedBytes))
+	}
 }
 
 // headerFramingBytes is the maximum number of bytes needed to encode the lengths of a header's name and value.

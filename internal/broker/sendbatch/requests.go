@@ -45,7 +45,9 @@ func (b Broker[T]) SendAll(batch store.OutboxBatch, items []Item[T]) error {
 		at := slices.IndexFunc(destinations, func(d *destination[T]) bool { return d.name == items[i].To })
 		if at < 0 {
 			at = len(destinations)
-			destinations = append(destinations, &destination[T]{Broker: b, name: items[i].To})
+			firstRound := make([]*Item[T], 0, len(items)-i) // Usually, it holds all the items.
+			destinations = append(destinations,
+				&destination[T]{Broker: b, name: items[i].To, rounds: [][]*Item[T]{firstRound}})
 		}
 		items[i].index = i
 		destinations[at].add(&items[i])
