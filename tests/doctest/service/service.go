@@ -4,7 +4,6 @@ package service
 import (
 	"context"
 	"log"
-	"log/slog"
 
 	"github.com/claimonce/claimonce/consumer"
 	"github.com/claimonce/claimonce/dedupe"
@@ -27,7 +26,7 @@ func enqueueInvoice(ctx context.Context, sender store.Sender, queueURL, requestI
 
 func sendInvoice(ctx context.Context, invoice Invoice) error {
 	requestID, _, _ := consumer.MessageFromContext(ctx).Attribute("Correlation-Id")
-	slog.InfoContext(ctx, "sent", "to", invoice.To, "request", requestID)
+	log.Println("sent to", invoice.To, "for", requestID)
 	return nil
 }
 
