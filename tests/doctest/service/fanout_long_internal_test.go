@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -49,8 +50,10 @@ func TestFanOutPaysEachSellerOnceAcrossASIGKILL(t *testing.T) {
 		runWorker(t, awsConfig(args[0]), args[1], args[2])
 		return
 	}
-	emulator := awstest.New()
-	endpoint, halfway, resume := serveAndPauseHalfway(t, emulator)
+	emulator := newWatchedEmulator()
+	server := httptest.NewServer(emulator)
+	t.Cleanup(server.Close)
+	endpoint := server.URL
 	client := awssqs.NewFromConfig(awsConfig(endpoint))
 	_, err := dynamo.Setup(t.Context(), dynamodb.NewFromConfig(awsConfig(endpoint)), "claimonce")
 	basetest.Must(t, err)
@@ -65,14 +68,12 @@ func TestFanOutPaysEachSellerOnceAcrossASIGKILL(t *testing.T) {
 		producer.Job[Week]{Key: "week", Body: Week{End: time.Now()}}))
 
 	payer, first := start(payouts), start(weeks)
-	<-halfway
+	<-emulator.halfway
 	first.Kill()
-	resume()
+	close(emulator.resumed)
 	start(weeks)
 	go func() {
-		for len(emulator.Messages("weeks"))+len(emulator.Messages("payouts")) > 0 && t.Context().Err() == nil {
-			time.Sleep(time.Second)
-		}
+		<-emulator.drained
 		_ = payer.Signal(os.Kill)
 	}()
 	paid := ledger{}
@@ -86,27 +87,39 @@ func TestFanOutPaysEachSellerOnceAcrossASIGKILL(t *testing.T) {
 	}
 }
 
-// serveAndPauseHalfway serves the emulator. Once half of the payouts have been sent, it closes halfway, and holds
-// further sends until resume is called.
-func serveAndPauseHalfway(t *testing.T, emulator *awstest.Server) (url string, halfway chan struct{}, resume func()) {
+// A watchedEmulator holds all sends once half of the payouts have been sent, until resumed is closed. It closes
+// drained when both queues are empty.
+type watchedEmulator struct {
+	*awstest.Server
+
+	sends                     atomic.Int32
+	halfway, resumed, drained chan struct{}
+	drainOnce                 sync.Once
+}
+
+func newWatchedEmulator() *watchedEmulator {
+	return &watchedEmulator{
+		Server: awstest.New(), halfway: make(chan struct{}), resumed: make(chan struct{}), drained: make(chan struct{}),
+	}
+}
+
+func (e *watchedEmulator) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	const half = manySellers/10/2 + 2
-	var sends atomic.Int32
-	halfway = make(chan struct{})
-	paused, resume := context.WithCancel(t.Context())
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasSuffix(r.Header.Get("X-Amz-Target"), "SendMessageBatch") {
-			n := sends.Add(1)
-			if n == half {
-				close(halfway)
-			}
-			if n >= half {
-				<-paused.Done()
-			}
+	operation := r.Header.Get("X-Amz-Target")
+	if strings.HasSuffix(operation, "SendMessageBatch") {
+		n := e.sends.Add(1)
+		if n == half {
+			close(e.halfway)
 		}
-		emulator.ServeHTTP(w, r)
-	}))
-	t.Cleanup(server.Close)
-	return server.URL, halfway, resume
+		if n >= half {
+			<-e.resumed
+		}
+	}
+	e.Server.ServeHTTP(w, r)
+	isDelete := strings.Contains(operation, "DeleteMessage")
+	if isDelete && len(e.Messages("weeks")) == 0 && len(e.Messages("payouts")) == 0 {
+		e.drainOnce.Do(func() { close(e.drained) })
+	}
 }
 
 // runWorker runs the guide's job, or a worker that prints the seller of each payment. Both have default settings.
