@@ -23,7 +23,8 @@ import (
 	"github.com/claimonce/claimonce/store"
 )
 
-// A Job is one piece of work for a worker whose handler takes a T. Key and Body are required.
+// A Job is one piece of work for a worker whose handler takes a T. Key and Body are required. The worker
+// usually handles it with consumer.Job.
 type Job[T any] struct {
 	// Key identifies the work, and is sent as the Idempotency-Key attribute. The worker runs each key once, so use an
 	// ID that stays the same if you enqueue the job again, such as "invoice-17". Don't use the ID of the customer that

@@ -223,7 +223,9 @@ func TestModelCatchesWeakerRules(t *testing.T) {
 		"a probe is no control":    func(b *outage.Burst) { b.Retried = nil },
 		"holds never end":          func(b *outage.Burst) { b.Last = b.Last.Add(time.Hour) },
 	} {
-		mutant := func(b outage.Burst, rec *store.Record, now time.Time, p rules.Pace) (outage.Verdict, []outage.Control) {
+		mutant := func(
+			b outage.Burst, rec *store.Record, now time.Time, p rules.Pace,
+		) (outage.Verdict, []outage.Control) {
 			weaken(&b)
 			return b.Judge(rec, now, p)
 		}
