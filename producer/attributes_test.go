@@ -102,3 +102,17 @@ func TestJobThatTheBrokerWouldRejectStopsTheWholeCall(t *testing.T) {
 		b.work(t, accepted, consumer.TenantSource{})
 	})
 }
+
+func TestAttributesThatDifferOnlyInCaseAreRefused(t *testing.T) {
+	t.Parallel()
+	jobs := invoices(1)
+	jobs[0].Attributes = attributes("Correlation-Id", "correlation-id")
+	wantError(t, producer.Enqueue(t.Context(), &consumertest.Sender{}, "jobs", jobs...), "differ only in case")
+}
+
+func TestHandlerThatReadsAnAttributeCanBeCalledWithoutAWorker(t *testing.T) {
+	t.Parallel()
+	_, ok, err := consumer.MessageFromContext(t.Context()).Attribute("Correlation-Id")
+	basetest.Must(t, err)
+	basetest.WantEqual(t, "found", ok, false)
+}

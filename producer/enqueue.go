@@ -12,6 +12,7 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -55,7 +56,8 @@ type Job[T any] struct {
 	// Put anything that affects the work in Body.
 	//
 	// On SQS, a job can have four besides traceparent and tracestate, and empty values are omitted. The names that
-	// claimonce uses, such as Tenant and Idempotency-Key, are reserved. Enqueue never modifies the map.
+	// claimonce uses, such as Tenant and Idempotency-Key, are reserved, as are those that begin with Claimonce-.
+	// Enqueue never modifies the map.
 	//
 	// The default is none.
 	Attributes map[string]string
@@ -145,6 +147,12 @@ func checkAttributeNames(attributes map[string]string) error {
 	for name := range attributes {
 		if sendbatch.IsSetBySender(name) || dlqmeta.IsReservedAttribute(name) {
 			return fmt.Errorf("the attribute %.64q is reserved; use another name, or the Job's field for it", name)
+		}
+		for other := range attributes {
+			if other < name && strings.EqualFold(other, name) {
+				return fmt.Errorf("the attributes %.64q and %.64q differ only in case, which a worker ignores; "+
+					"remove one", other, name)
+			}
 		}
 	}
 	return nil

@@ -81,6 +81,7 @@ func checkAttributeCount(p *configcheck.Problems, batch store.OutboxBatch, m *st
 		limit = MaxAttributes - outboxReservedAttributes - 1
 	}
 	p.AddIf(count > limit,
-		"the message has %d attributes; SQS allows %d and the sender reserves %d: move some into the body",
+		"the message has %d attributes; SQS allows %d and the sender reserves %d: "+
+			"remove some, or move those that never differ between duplicates into the body",
 		count, MaxAttributes, MaxAttributes-limit)
 }
