@@ -57,7 +57,11 @@ func (l DeadLetter) ShouldRedrive(opts Options) bool {
 // [IsPerMessageError].
 func (b *Batch) RedriveAction(by triage.Actor, opts Options) Action {
 	actorFor := func(l DeadLetter) triage.Actor {
-		return triage.Actor{Name: by.Name, Reason: cmp.Or(l.AuditReason, by.Reason)}
+		actor := triage.Actor{Name: by.Name, Reason: cmp.Or(l.AuditReason, by.Reason)}
+		if l.Record.Key.ID == "" || l.LacksOperationName() { // The entry has no key hash to identify the message.
+			return withMessageID(actor, l)
+		}
+		return actor
 	}
 	return Action{
 		admit: func(l DeadLetter) error {

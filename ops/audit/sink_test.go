@@ -125,6 +125,8 @@ func populatedEntry(t *testing.T) audit.Entry {
 			f.Set(reflect.ValueOf([]string{"never_redelivered", "other"}))
 		case map[string]string:
 			f.Set(reflect.ValueOf(map[string]string{"amount": "12.00"}))
+		case *audit.Proposal:
+			f.Set(reflect.ValueOf(&audit.Proposal{Title: "Retry", Closes: []string{"a"}}))
 		case []audit.Step:
 			f.Set(reflect.ValueOf([]audit.Step{{Name: "pay", StartedAt: time.Unix(1, 5).UTC(), State: "completed"}}))
 		default:

@@ -54,7 +54,7 @@ func TestWithdrawalAndRejectionAreAuditedWithTheirOwnReasons(t *testing.T) {
 		advanceTime(time.Second)
 		proposePaid(w)
 		openAs(w, "bob").PressEnter("reason", "reason=re_91 is another order's").Click("Decisions").
-			WantHTML("Rejected a proposal", "bob", "re_91 is another order's (proposed by ann: "+paidReason+")")
+			WantHTML("Rejected a proposal", "bob", "re_91 is another order's", "Proposed", "ann", paidReason)
 		w.WantState(store.StateUnknown, "order-17")
 		openAs(w, "cy").Click(runAgain).WantHTML(paidReason, "rejected by bob", "re_91 is another order's")
 	}, requireApproval)

@@ -5,8 +5,7 @@ import "sync"
 const maxCacheEntries = 1000
 
 // boundedCache is a map that evicts its oldest entry when it exceeds maxCacheEntries. The console uses it to keep
-// recent records, reports and proposals between requests without unbounded memory growth. It is safe for concurrent
-// use.
+// recent records and reports between requests without unbounded memory growth. It is safe for concurrent use.
 type boundedCache[V any] struct {
 	mu     sync.Mutex
 	values map[string]V
@@ -34,14 +33,4 @@ func (c *boundedCache[V]) get(id string) (V, bool) {
 	defer c.mu.Unlock()
 	value, ok := c.values[id]
 	return value, ok
-}
-
-// all returns the cached values, oldest first.
-func (c *boundedCache[V]) all() (values []V) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, id := range c.order {
-		values = append(values, c.values[id])
-	}
-	return values
 }

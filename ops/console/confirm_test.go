@@ -15,7 +15,7 @@ import (
 
 const (
 	noLongerNeeded = "The operation is no longer needed"
-	theFirstOne = " the first one, then ask again"
+	theFirstOne    = " the first one, then ask again"
 )
 
 // addSecondRow adds order-19 after order-17, and applies the edits to both.

@@ -11,7 +11,7 @@
 //	})
 //	mux.Handle("/admin/claimonce/", http.StripPrefix("/admin/claimonce", pages))
 //
-// Route all users to the same replica, because a console keeps received dead letters and proposals in memory.
+// Route all users to the same replica, because a console keeps previews and received dead letters in memory.
 //
 // Viewing a page never scans the table, receives a message or writes anything. The store is polled every 10 seconds,
 // and all open tabs share the result. The pages work without JavaScript and load nothing from other hosts. See

@@ -91,6 +91,18 @@ func (h *Harness) Restart() {
 	h.Console = c
 }
 
+// Replica returns a harness for a second console on the same store, queue and audit trail. The changes apply only to
+// the new console.
+func (h *Harness) Replica(changes ...func(*console.Config)) *Harness {
+	replica := *h
+	replica.Console, replica.Config.Client = nil, new(*h.Config.Client)
+	for _, change := range changes {
+		change(&replica.Config)
+	}
+	replica.Restart()
+	return &replica
+}
+
 // deadLetterRefund dead-letters the refund's message as a worker would. The function that it returns waits for the
 // redriven message and returns its body.
 func (s *Servers) deadLetterRefund(t *testing.T) (redriven func() string) {

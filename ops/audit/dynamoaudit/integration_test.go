@@ -19,6 +19,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/testkit/audittest"
+	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/audit"
 	"github.com/claimonce/claimonce/ops/audit/dynamoaudit"
 )
@@ -160,4 +161,13 @@ func TestIntegrationEntriesThatAreTooLargeAreRejected(t *testing.T) {
 	if err := table.Append(t.Context(), list); !errors.Is(err, audit.ErrRejected) {
 		t.Errorf("got %v", err)
 	}
+}
+
+func TestIntegrationConsolesShareProposals(t *testing.T) {
+	t.Parallel()
+	server := newExternalServer(t)
+	consoletest.RunProposalTests(t, func(t *testing.T) consoletest.AuditTable {
+		table, _ := server.newTable(t, dynamoaudit.Config{})
+		return table
+	})
 }

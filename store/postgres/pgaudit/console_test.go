@@ -18,3 +18,8 @@ func TestConsoleDecidesAndRedrivesAcrossRestarts(t *testing.T) {
 	basetest.Must(t, err)
 	consoletest.RunRestartTest(t, consoletest.Servers{Store: postgres.New(pool), Trail: setUp(t, pool)})
 }
+
+func TestConsolesShareProposals(t *testing.T) {
+	t.Parallel()
+	consoletest.RunProposalTests(t, func(t *testing.T) consoletest.AuditTable { return setUp(t, pooltest.Pool(t)) })
+}

@@ -22,13 +22,10 @@ func TestProposalStillBlocksARetryAfterARestart(t *testing.T) {
 		w.Restart()
 		proposeRetry(w).WantHTML("Proposed, in conflict", "ann proposes", paidReason)
 		w.Restart()
-		openAs(w, "cy").WantHTML("proposals conflict", paidReason, "has restarted", unpaidReason).
-			WantAbsent(">Approve<")
+		openAs(w, "cy").WantHTML("proposals conflict", paidReason, unpaidReason).WantAbsent(">Approve<")
 
 		openAs(w, "bob").Submit("Withdraw")
-		openAs(w, "cy").WantHTML("ann proposes").WantAbsent(">Approve<")
-		proposePaid(w)
-		openAs(w, "cy").WantAbsent("has restarted").Submit("Approve").WantHTML("Done")
+		openAs(w, "cy").WantHTML("ann proposes").WantAbsent("conflict").Submit("Approve").WantHTML("Done")
 		w.WantState(store.StateCompleted, "order-17")
 	}, requireApproval)
 }
@@ -148,7 +145,7 @@ func TestProposedRedriveCanBeWithdrawnAfterARestart(t *testing.T) {
 		w.Queue.AddDeadLetters("order-17")
 		previewRedrive(w).Submit("Propose", "reason="+unpaidReason)
 		w.Restart()
-		previewRedrive(w).WantHTML("you proposed").WantAbsent("waiting for a second operator")
+		previewRedrive(w).WantHTML("waiting for a second operator", "you proposed")
 		openAs(w, "ann").Submit("Withdraw").WantHTML("Withdrawn")
 	}, requireApproval)
 }
@@ -179,18 +176,6 @@ func withAndWithoutRestart(t *testing.T, test func(t *testing.T, w *testEnv, res
 	t.Run("restart", func(t *testing.T) {
 		withConsole(t, func(t *testing.T, w *testEnv) { test(t, w, w.Restart) }, requireApproval)
 	})
-}
-
-func TestRestoredProposalCannotBeApproved(t *testing.T) {
-	withConsole(t, func(_ *testing.T, w *testEnv) {
-		proposeRetry(w)
-		w.Restart()
-		page := openAs(w, "cy")
-		form := hiddenFields(page)
-		form.Set("newest", form.Get("proposal"))
-		page.SendRequest(http.MethodPost, "approve", form).WantHTML("propose it again")
-		w.WantState(store.StateUnknown, "order-17")
-	}, requireApproval)
 }
 
 func TestClosedProposalOnlyWarnsAfterARestart(t *testing.T) {
@@ -231,7 +216,8 @@ func TestNothingIsDecidedWhileProposalsCannotBeRead(t *testing.T) {
 		w.Restart()
 		w.Trail.Down = true
 		const cause = "earlier proposals cannot be read"
-		receiveDeadLetters(w).Submit("Preview the redrive").WantHTML(cause).WantAbsent(">Redrive<")
+		receiveDeadLetters(w).WantHTML(cause).WantAbsent("checked>").Submit("Preview the redrive").
+			WantHTML(cause).WantAbsent(">Redrive<")
 		openAs(w, "bob").Click("The operation is no longer needed").WantHTML(cause).WantAbsent(">Terminate<")
 		wantSent(t, w, "[]")
 	}, requireApproval)
