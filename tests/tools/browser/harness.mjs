@@ -11,7 +11,8 @@ import { chromium } from 'playwright-core';
 export const root = join(import.meta.dirname, '..', '..', '..');
 const patience = 120_000; // milliseconds; only a failing test waits this long
 
-// start builds and runs a Go program, waits until its standard output matches ready, and returns the match.
+// start builds and runs a Go program, waits until its standard output matches ready, and returns the match. Its
+// interrupt method presses Ctrl-C and returns everything that the program has printed.
 export async function start(t, folder, args, ready) {
   const dir = mkdtempSync(join(tmpdir(), 'claimonce-browser-'));
   process.once('exit', () => rmSync(dir, { recursive: true }));
@@ -19,7 +20,14 @@ export async function start(t, folder, args, ready) {
   execFileSync('go', ['build', '-o', program, folder], { cwd: root });
 
   const child = spawn(program, args, { cwd: root, stdio: ['ignore', 'pipe', 'inherit'] });
-  const exited = once(child, 'exit');
+  const exited = once(child, 'close');
+  let printed = '';
+  child.stdout.on('data', (data) => (printed += data));
+  const interrupt = async () => {
+    child.kill('SIGINT');
+    await exited;
+    return printed;
+  };
   t.after(async () => {
     child.kill();
     await exited;
@@ -28,7 +36,7 @@ export async function start(t, folder, args, ready) {
   for await (const [line] of on(createInterface(child.stdout), 'line', { close: ['close'] })) {
     output += `${line}\n`;
     const match = output.match(ready);
-    if (match) return match;
+    if (match) return Object.assign(match, { interrupt });
   }
   assert.fail(`${folder} exited before printing ${ready}`);
 }
