@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claimonce/claimonce/adapters/memqueue"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/audit"
@@ -39,6 +40,21 @@ func TestKeylessDeadLetterShowsItsProposalsAndItsMessageID(t *testing.T) {
 			Click("Decisions").WantAbsent("hash:").
 			WantHTML("Redrove the message", "(message "+id+")", "<code>"+id+"</code>", "Approved a proposal")
 	})
+}
+
+func TestProposalForADeadLetterWithoutAnOperationNameShowsItsKey(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		w.Queue.AddMessage(memqueue.Message{
+			Attributes: map[string]string{"Idempotency-Key": "order-3"}, Body: []byte("{}"),
+		})
+		previewRedrive(w).WantHTML("Unidentified operation").Submit("Propose", "reason=fixed").
+			Click("Overview").Click("Dead letter for order-3").WantHTML("ann proposes").WantAbsent("has changed")
+		w.Restart()
+		w.OpenPage("./").WantHTML("Dead letter for hash:")
+		receiveDeadLetters(w)
+		previewRedriveAs(w, "cy").Submit("Approve and redrive", "reason=ok")
+		wantSent(t, w, "[{}]")
+	}, requireApproval)
 }
 
 func TestKeylessDeadLettersDoNotShareProposals(t *testing.T) {

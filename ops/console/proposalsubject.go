@@ -21,10 +21,11 @@ func subjectOfEntry(e audit.Entry) proposalSubject {
 	return proposalSubject{store.Key{Tenant: e.Tenant, Operation: e.Operation}, e.KeyHash}
 }
 
-// subject returns the dead letter's operation, or the message itself if its key is missing or invalid.
+// subject returns the dead letter's key, which may lack an operation name, or the message itself if its key is missing
+// or invalid.
 func (l deadLetter) subject() proposalSubject {
 	key := l.Record.Key
-	if key.Validate() == nil {
+	if (store.Key{Tenant: key.Tenant, Operation: cmp.Or(key.Operation, "any"), ID: key.ID}).Validate() == nil {
 		return subjectOfKey(key)
 	}
 	if (store.Key{Tenant: key.Tenant, Operation: "any", ID: "any"}).Validate() != nil {
