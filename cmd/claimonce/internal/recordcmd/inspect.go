@@ -94,6 +94,9 @@ func (a *app) printRecord(ctx context.Context, rec store.Record, withResult bool
 	if !withResult && rec.State == store.StateCompleted { // As in the steps, the id may be the result itself.
 		for i := range v.History {
 			v.History[i].ProviderID = ""
+			if proposal := v.History[i].Proposal; proposal != nil {
+				proposal.ProviderID = ""
+			}
 		}
 	}
 	if a.JSON {
