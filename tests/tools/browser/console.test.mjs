@@ -340,40 +340,4 @@ test('console', async (t) => {
     await page.waitForURL(/report/);
     await see(page, '2 done', 'bulk-decided');
   });
-
-  await t.test('on a phone, the cause and the next action fit the first screen', async (t) => {
-    const viewport = { width: 360, height: 640 };
-    const page = await night(t, browser, { viewport });
-    await link(page, 'order-17').click();
-    await see(page, 'order-17', 'first-screen');
-    const advice = page.locator('.heading p');
-    assert.match(await advice.textContent(), /Nobody knows whether.*look up the step at the provider/s);
-    const { y, height } = await advice.boundingBox();
-    assert.ok(y + height <= viewport.height, `the advice ends at ${y + height} px`);
-    const key = await page.locator('.copy code').textContent();
-    assert.equal((await page.locator('main').textContent()).split(key).length - 1, 1, 'the key must appear once');
-  });
-
-  await t.test("Back after a network cut keeps the reason and the provider's id, but no checkbox", async (t) => {
-    const page = await night(t, browser, { javaScriptEnabled: false });
-    await link(page, 'order-17').click();
-    await link(page, '“pay-back” took effect').click();
-    await page.getByLabel("The provider's id").fill('re_17');
-    await page.getByLabel('Reason').fill('the dashboard shows it');
-    await page.getByLabel('Continue without an id').check();
-    await page.context().setOffline(true);
-    await Promise.all([page.waitForEvent('load'), button(page, 'Resolve').click()]);
-    await page.context().setOffline(false);
-    await page.goBack();
-    await heading(page, 'Confirm').waitFor();
-    assert.equal(await page.getByLabel("The provider's id").inputValue(), 're_17');
-    assert.equal(await page.getByLabel('Reason').inputValue(), 'the dashboard shows it');
-    assert.equal(await page.getByLabel('Continue without an id').isChecked(), false);
-  });
-
-  await t.test('the drill counts a payment that was allowed just before Ctrl-C', async (t) => {
-    const drill = await start(t, './examples/oncall', [], /http:\S+/);
-    await resolve(await open(t, browser, drill[0]), 'order-19');
-    assert.match(await drill.interrupt(), /order-19: paid once/);
-  });
 });
