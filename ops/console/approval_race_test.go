@@ -66,7 +66,10 @@ type racingClick struct {
 // run returns whether the proposed action was applied, and who, if anybody, was told that it had been stopped.
 func (r approvalRace) run(t *testing.T) (isApplied bool, told string) {
 	var isRacing atomic.Bool
-	clicks := r.loadPages(func() *testEnv { return r.w.Replica(newFlakyNetwork(r.rng, &isRacing).connect) })
+	clicks := r.loadPages(func() *testEnv {
+		network := &flakyNetwork{seed: r.rng.Uint64(), isRacing: &isRacing}
+		return r.w.Replica(network.connect)
+	})
 	isRacing.Store(true)
 	responses := make([]string, len(clicks))
 	var wg sync.WaitGroup
@@ -129,12 +132,13 @@ const maxCallDelay = 100 * time.Millisecond
 type flakyNetwork struct {
 	audit.Reader
 	admin.Queue
-	rng      *rand.Rand
+	seed     uint64
 	isRacing *atomic.Bool
 }
 
-func newFlakyNetwork(rng *rand.Rand, isRacing *atomic.Bool) *flakyNetwork {
-	return &flakyNetwork{rng: rand.New(rand.NewPCG(rng.Uint64(), 0)), isRacing: isRacing}
+// random depends only on the seed and the fake clock, because a replica makes some calls concurrently.
+func (n *flakyNetwork) random() *rand.Rand {
+	return rand.New(rand.NewPCG(n.seed, uint64(time.Now().UnixNano())))
 }
 
 func (n *flakyNetwork) connect(cfg *console.Config) {
@@ -142,7 +146,7 @@ func (n *flakyNetwork) connect(cfg *console.Config) {
 	cfg.Client.AuditReader, cfg.Client.Queues = n, map[string]admin.Queue{"refund": n}
 	travel := func(*audit.Entry) error { return n.travel(40) }
 	withSink(interceptedSink{before: travel, after: travel})(cfg)
-	slowClock(time.Duration(n.rng.Int64N(int64(time.Minute))))(cfg)
+	slowClock(time.Duration(n.random().Int64N(int64(time.Minute))))(cfg)
 }
 
 // travel delays a request or a response, and loses one in every oneIn.
@@ -150,8 +154,9 @@ func (n *flakyNetwork) travel(oneIn int) error {
 	if !n.isRacing.Load() {
 		return nil
 	}
-	time.Sleep(time.Duration(n.rng.Int64N(int64(maxCallDelay))))
-	if n.rng.IntN(oneIn) == 0 {
+	rng := n.random()
+	time.Sleep(time.Duration(1 + rng.Int64N(int64(maxCallDelay))))
+	if rng.IntN(oneIn) == 0 {
 		return consoletest.ErrDown
 	}
 	return nil
