@@ -58,7 +58,8 @@ func (l DeadLetter) ShouldRedrive(opts Options) bool {
 func (b *Batch) RedriveAction(by triage.Actor, opts Options) Action {
 	actorFor := func(l DeadLetter) triage.Actor {
 		actor := triage.Actor{Name: by.Name, Reason: cmp.Or(l.AuditReason, by.Reason)}
-		if l.Record.Key.ID == "" || l.LacksOperationName() { // The entry has no key hash to identify the message.
+		// The entry has no key hash to identify such a message. It must not reveal a key.
+		if l.Record.Key.ID == "" || l.LacksOperationName() && l.Record.Key.ID != l.Message.ID {
 			return withMessageID(actor, l)
 		}
 		return actor

@@ -2,10 +2,13 @@ package console
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
+	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/redrive"
 	"github.com/claimonce/claimonce/internal/triage"
+	"github.com/claimonce/claimonce/store"
 )
 
 // This file applies Config.RequireApproval to redrives.
@@ -14,8 +17,44 @@ import (
 func (c *Console) withProposals(ctx context.Context, deadLetters []deadLetter) []deadLetter {
 	return readConcurrently(deadLetters, func(l deadLetter) deadLetter {
 		l.seen, l.proposalsErr = c.loadCase(ctx, l.subject(), l.Record)
+		if l.proposalsErr == nil {
+			l.proposalsErr = c.checkPossibleOperations(ctx, l)
+		}
 		return l
 	})
+}
+
+// checkPossibleOperations returns an error if the dead letter has a key but no operation name, and any operation with
+// that key has a proposal against its redrive.
+func (c *Console) checkPossibleOperations(ctx context.Context, l deadLetter) error {
+	key := l.subject().Key
+	if key.ID == "" || !l.LacksOperationName() {
+		return nil
+	}
+	var operations []string
+	for _, dlq := range c.dlqBatches {
+		operations = append(operations, dlq.routing.Operations...)
+	}
+	for _, key.Operation = range slices.Compact(slices.Sorted(slices.Values(operations))) {
+		_, proposals, err := c.loadProposals(ctx, subjectOfKey(key))
+		if err != nil {
+			return err
+		}
+		if proposals.blocks(approvalProposal{Action: triage.ActionRedrive}) {
+			return fmt.Errorf("%w: the dead letter may belong to the %s operation with the same key, "+
+				"so review that operation's proposals first", dedupe.ErrNotAllowed, key.Operation)
+		}
+	}
+	return nil
+}
+
+// proposalMessageID returns the name under which proposals refer to the dead letter. A message's ID can be its key,
+// so it is hashed unless the dead letter has no key.
+func (l deadLetter) proposalMessageID() string {
+	if l.subject().Key.ID == "" {
+		return l.Message.ID
+	}
+	return messageHash(store.Key{}, l.Message.ID)
 }
 
 // proposalsNotice returns a notice for the operator if the dead letter's proposals could not be read, or "".
@@ -29,7 +68,7 @@ func (l deadLetter) proposalsNotice() string {
 // isSubjectOf reports whether p, a proposal for the dead letter's operation, is to redrive this dead letter. A message
 // keeps its ID across polls, so a proposal can be approved after its dead letter has been released and received again.
 func (l deadLetter) isSubjectOf(p approvalProposal) bool {
-	return p.Action == triage.ActionRedrive && p.MessageID == l.Message.ID
+	return p.Action == triage.ActionRedrive && p.MessageID == l.proposalMessageID()
 }
 
 // Proposals returns the proposals to redrive the dead letter or to decide its operation, if they are still in force.
@@ -48,7 +87,7 @@ func (l deadLetter) approvedByRedrive() proposalList {
 // another operator's proposal.
 func (c *Console) requireRedriveApproval(f *actionConfirmationForm, row *plannedRowAction, user User, l deadLetter) {
 	next := approvalProposal{Action: triage.ActionRedrive, By: triage.Actor{Name: user.Name}}
-	next.Title, next.MessageID = redriveTitle, l.Message.ID
+	next.Title, next.MessageID = redriveTitle, l.proposalMessageID()
 	row.proposals = l.seen.proposals
 	f.warnOfProposals(row.proposals, next)
 	approvable := l.approvedByRedrive().filter(func(p approvalProposal) bool {
@@ -89,10 +128,23 @@ func (c *Console) newRedriveApprovals(
 
 // approve returns an error if the dead letter must not be sent, because its record or its proposals have changed.
 func (r redriveApprovals) approve(ctx context.Context, l redrive.DeadLetter) error {
-	err := r.console.checkRecordUnchanged(ctx, l)
+	c, i := r.console, indexOfMessage(r.rows, l)
+	row := r.rows[i]
+	err := c.checkRecordUnchanged(ctx, l)
 	if err == nil {
-		i := indexOfMessage(r.rows, l)
-		r.approvals[i], err = r.console.approve(ctx, r.rows[i].seen, r.by, r.rows[i].approvedByRedrive())
+		err = c.checkPossibleOperations(ctx, row)
+	}
+	if err != nil {
+		return err
+	}
+	if approved := row.approvedByRedrive(); len(approved) > 0 {
+		r.approvals[i], err = c.approve(ctx, row.seen, r.by, approved)
+		return err
+	}
+	// A large batch takes long enough for somebody to report a payment.
+	now, err := c.loadCase(ctx, row.subject(), row.Record)
+	if err == nil && now.proposals.blocks(approvalProposal{Action: triage.ActionRedrive}) {
+		return errProposalsChanged
 	}
 	return err
 }
