@@ -86,7 +86,7 @@ func TestOverviewShowsTheHashOfAnOperationThatItCannotList(t *testing.T) {
 				WantHTML("bob proposes", "Full key").WantAbsent(">Approve<").WantAbsent("has changed")
 		}
 		open().Get("search?operation=refund&q=order-17").WantHTML("bob proposes", ">Approve<")
-		open().Submit("Reject", "reason=paid by hand").WantHTML("<h1>Rejected", name, textStopped)
+		open().Submit("Reject", "reason=paid by hand").WantHTML("<h1>Rejected", name, "so check its state")
 		openAs(w, "cy").WantAbsent("bob proposes")
 	}, requireApproval)
 }
