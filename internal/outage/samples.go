@@ -175,13 +175,14 @@ func (w Watch) missedSamples(
 	return missed
 }
 
-// nearestAfter returns the first minMissedSamples that followed rec's call, or else the last ones. A search that is
+// nearestAfter returns the first samples that followed rec's call, or the last ones if none did. A search that is
 // catching up shows an earlier payment too soon, and a later one is more likely to date from after a repair.
 func nearestAfter(rec *store.Record, samples []sample) (nearest []rules.Payment) {
-	for len(samples) > minMissedSamples && !samples[0].at.After(rec.Lease.HeartbeatAt) {
-		samples = samples[1:]
+	first := slices.IndexFunc(samples, func(s sample) bool { return s.at.After(rec.Lease.HeartbeatAt) })
+	if first < 0 {
+		first = len(samples) - minMissedSamples
 	}
-	for _, s := range samples[:minMissedSamples] {
+	for _, s := range samples[first:min(first+minMissedSamples, len(samples))] {
 		nearest = append(nearest, s.Payment)
 	}
 	return nearest

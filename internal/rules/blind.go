@@ -16,7 +16,8 @@ import (
 //
 // It is not enough that the function finds other payments, because a repair such as a shorter reference helps only
 // those that are made after it. A plain flag would be safe too, but would need an operator even if the search was only
-// empty for a few hours. So would a single payment, if the bank reversed it or an operator erased its labels.
+// empty for a few hours. The record names several payments if it can, because the bank may reverse one, or an operator
+// erase its labels.
 
 // A Payment is a completed step of an operation. Its JSON is part of the storage format.
 type Payment struct {
