@@ -104,7 +104,7 @@ func TestRejectingByHashDoesNotSayThatTheOperationIsUnchanged(t *testing.T) {
 		proposeRetry(w)
 		restarted, err := console.New(w.Config)
 		basetest.Must(t, err)
-		defer restarted.Close(t.Context())
+		defer func() { basetest.Must(t, restarted.Close(t.Context())) }()
 		w.Console = restarted
 		w.NewTab("ann", consoletest.AllPermissions).
 			Get("proposals?operation=refund&hash="+consoletest.RefundKey("order-17").Hash()).
