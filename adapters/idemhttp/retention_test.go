@@ -13,9 +13,9 @@ import (
 	"github.com/claimonce/claimonce/store/memstore"
 )
 
-// A customer tops up a wallet every 30 days and always uses the same key. If the record expired while the provider
-// still remembered the key, the provider would replay the old charge, and the handler would credit the wallet without
-// collecting any money.
+// A customer tops up a wallet twice, 30 days apart, and always uses the same key. If the record expired while the
+// provider still remembered the key, the provider would replay the old charge, and the handler would credit the wallet
+// without collecting any money.
 func TestReusedKeyNeverCreditsTwiceForOneCharge(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
@@ -49,9 +49,11 @@ func TestReusedKeyNeverCreditsTwiceForOneCharge(t *testing.T) {
 				}
 				h := newHarness(t, memstore.New())
 				h.ServeInProcess(idemhttp.JSON(h.Middleware, "top-up", c.recovery, http.StatusCreated, topUp))
-				for range 12 {
+				for range 6 {
 					h.Post()
 					time.Sleep(30 * day)
+					h.Post()
+					time.Sleep(60 * day) // A duplicate restarts the window, so let that end too.
 				}
 				if credits != c.wantCharges || charges != c.wantCharges {
 					t.Errorf("got %d credits for %d charges, want %d of each", credits, charges, c.wantCharges)
