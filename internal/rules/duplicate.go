@@ -49,7 +49,7 @@ func (r Rules) expiresTooSoonFor(rec *store.Record, datedAt, now time.Time) bool
 	}
 	needed := r.windowEndAfter(datedAt, now)
 	// rec.Window includes the time by which the original was postdated, and CreatedAt stands in for any other date.
-	isOrdinary := needed.Before(rec.CreatedAt.Add(rec.Window).Add(extensionStep))
+	isOrdinary := needed.Before(rec.CreatedAt.Add(max(rec.Window, r.Window)).Add(extensionStep))
 	return !isOrdinary && needed.After(rec.ExpiresAt)
 }
 

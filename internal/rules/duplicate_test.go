@@ -62,6 +62,15 @@ func TestDuplicateLeavesTheExpiryThatAProgramMayRelyOn(t *testing.T) {
 	basetest.WantEqual(t, "a shortened window wrote", r.duplicate(rules.Claim{DatedAt: r.now}), false)
 }
 
+func TestFirstDaysDuplicateCostsNoWriteUnderALongerWindow(t *testing.T) {
+	t.Parallel()
+	r := finishedPayment(rules.Complete{Owner: "owner"})
+	r.Window *= 2
+	basetest.WantEqual(t, "wrote on the first day", r.duplicate(rules.Claim{DatedAt: r.now}), false)
+	r.now = r.now.Add(oneDay)
+	basetest.WantEqual(t, "wrote a day later", r.duplicate(rules.Claim{DatedAt: r.now}), true)
+}
+
 func TestPostdatedDuplicateIsRememberedUntilTheRecordGetsItsExpiry(t *testing.T) {
 	t.Parallel()
 	unsent := &store.Result{OutboxMessages: []store.OutboxMessage{{To: "mails"}}}

@@ -47,7 +47,7 @@ func TestAdviceGetsPastAReplayedDecline(t *testing.T) {
 			withBank(t, func(t *testing.T, b *bank) {
 				b.replayDeclines()
 				b.order("r-1", 100, errReset, decline)
-				b.redriveAll(0)
+				b.redriveAll(map[string]int{"permanent": exitRejected}[name]) // It would get the same decline.
 				b.wantPaid()
 				b.wantText("inspect r-1", "docs/console.md#if-the-provider-replays-a-decline")
 

@@ -246,7 +246,9 @@ func TestStateNamesMatchAcrossDocsCLIAndConsole(t *testing.T) {
 				element := ">" + strings.ToUpper(name[:1]) + name[1:] + "<"
 				b.Get("operation?id=" + url.QueryEscape(id)).WantHTML(element)
 				if rec.Attention.Reasons != 0 {
-					b.Get("").WantHTML(element)
+					overview := b.Get("")
+					overview.Body = strings.ReplaceAll(overview.Body, " · step “pay”", "") // A heading may add it.
+					overview.WantHTML(element)
 				}
 			})
 		}
