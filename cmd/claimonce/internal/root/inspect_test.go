@@ -247,7 +247,7 @@ func TestStateNamesMatchAcrossDocsCLIAndConsole(t *testing.T) {
 				b.Get("operation?id=" + url.QueryEscape(id)).WantHTML(element)
 				if rec.Attention.Reasons != 0 {
 					overview := b.Get("")
-					overview.Body = strings.ReplaceAll(overview.Body, " · step “pay”", "") // A heading may add it.
+					overview.Body = strings.ReplaceAll(overview.Body, " <span", "<span") // A heading may add the step.
 					overview.WantHTML(element)
 				}
 			})
