@@ -28,7 +28,7 @@ type bulkKeyList struct {
 	// stillOwed means that unpaid is true and the customer had not been paid in any other way. The operator checks this
 	// for terminated records.
 	stillOwed bool
-	// current means that nobody has written the record since the list was made.
+	// current means that nothing but the record's retention has changed since the list was made.
 	current bool
 }
 

@@ -3,6 +3,7 @@ package runbooks
 import (
 	"context"
 	"log/slog"
+	"reflect"
 	"time"
 
 	"github.com/claimonce/claimonce/dedupe"
@@ -131,10 +132,19 @@ func (s singleRecordStore) CompareAndSwap(
 	if !expect.MetBy(*s.record) {
 		return s.record.Clone(), store.ErrConflict
 	}
+	// The list of keys that an operator has saved for a bulk decision is now out of date, unless a duplicate has only
+	// extended the record's retention. That neither runs nor decides the operation, so the shop doesn't notice it.
+	s.list.current = s.list.current && differOnlyInRetention(*s.record, next)
 	s.record = new(next.Clone())
-	// The list of keys that an operator has saved for a bulk decision is now out of date.
-	s.list.current = false
 	return store.Record{}, nil
+}
+
+func differOnlyInRetention(old, next store.Record) bool {
+	if !next.ExpiresAt.After(old.ExpiresAt) {
+		return false
+	}
+	next.Revision, next.ExpiresAt, next.Window = old.Revision, old.ExpiresAt, old.Window
+	return reflect.DeepEqual(old.Clone(), next.Clone())
 }
 
 // Describe provides a List function that returns the record for every query, as a stale index might.
