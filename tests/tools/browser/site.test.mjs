@@ -139,7 +139,9 @@ test('documentation site', async (t) => {
   for (const [viewport, colorScheme] of [[desktop, 'light'], [desktop, 'dark'], [phone, 'light']]) {
     await t.test(`the home page has code and guides at ${viewport.width} pixels, ${colorScheme}`, async (t) => {
       const page = await visit(t, browser, site, { viewport, colorScheme, isMobile: viewport === phone });
-      assert.match(await page.locator('article pre').first().innerText(), /consumer\.Run/);
+      const [enqueue, run] = await page.locator('article pre').allInnerTexts();
+      assert.match(enqueue, /producer\.Enqueue/);
+      assert.match(run, /consumer\.Run/);
       await screenshot(page, `site-home-${viewport.width}-${colorScheme}`);
       for (const name of ['jobs', 'refunds', 'guarantees']) {
         await page.locator(`article a[href^="${name}/"]`).first().click();
