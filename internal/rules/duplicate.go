@@ -10,14 +10,14 @@ import (
 // This file keeps a finished record for as long as its duplicates arrive. A nightly sweep gives each copy a new date,
 // so the age check accepts all of them, and the first one after the record's expiry would pay again.
 //
-// The promise: a duplicate that is dated at least a day after the original and its first claim keeps the record for the
-// window after that date. An earlier duplicate is the ordinary kind, such as a redelivery, and costs no write. A copy
-// that is rejected for its different body counts too, because it would run in the same way once the record expired.
+// The promise: a duplicate that is dated at least a day after the first claim keeps the record for the window after
+// that date. An earlier duplicate is the ordinary kind, such as a redelivery, and costs no write. A copy that is
+// rejected for its different body counts too, because it would run in the same way once the record expired.
 //
 // A program may rely on the expiry to run something again, for example once a week. The promise therefore does not
 // cover a repeatable job, or a window that is shorter than the default.
 
-// extensionStep is how much later than the original a duplicate must be dated. Each extension adds as much again, so
+// extensionStep is how much later than the first claim a duplicate must be dated. Each extension adds as much again, so
 // that further duplicates cost at most one write a day.
 const extensionStep = 24 * time.Hour
 
@@ -40,17 +40,13 @@ func (r Rules) NeedsExtension(rec *store.Record, c *Claim, now time.Time) bool {
 }
 
 func (r Rules) expiresTooSoonFor(rec *store.Record, datedAt, now time.Time) bool {
-	if !rec.Terminal() || r.Window < DefaultWindow {
+	if !rec.Terminal() || r.Window < DefaultWindow || datedAt.Before(rec.CreatedAt.Add(extensionStep)) {
 		return false
 	}
-	// The record will get its expiry later, if ever, so it only has to remember how far ahead a duplicate was dated.
-	if rec.ExpiresAt.IsZero() {
-		return r.windowIfPostdated(datedAt, now)-r.MaxClockSkew > rec.Window
+	if rec.ExpiresAt.IsZero() { // The record will get its expiry later, if ever, from its stored window.
+		return max(r.Window, r.windowIfPostdated(datedAt, now))-r.MaxClockSkew > rec.Window
 	}
-	needed := r.windowEndAfter(datedAt, now)
-	// rec.Window includes the time by which the original was postdated, and CreatedAt stands in for any other date.
-	isOrdinary := needed.Before(rec.CreatedAt.Add(max(rec.Window, r.Window)).Add(extensionStep))
-	return !isOrdinary && needed.After(rec.ExpiresAt)
+	return r.windowEndAfter(datedAt, now).After(rec.ExpiresAt)
 }
 
 func (r Rules) windowEndAfter(datedAt, now time.Time) time.Time {
@@ -67,7 +63,7 @@ func (m *stateMachine) extendRetention(e ExtendRetention) Decision {
 	}
 	next := cloneRecord(rec)
 	// An operator's decision computes a new expiry from the stored window.
-	next.Window = max(rec.Window, m.windowIfPostdated(e.DatedAt, m.now))
+	next.Window = max(rec.Window, m.Window.Truncate(time.Millisecond), m.windowIfPostdated(e.DatedAt, m.now))
 	if !rec.ExpiresAt.IsZero() {
 		next.ExpiresAt = m.windowEndAfter(e.DatedAt, m.now).Add(extensionStep).Truncate(time.Second)
 	}

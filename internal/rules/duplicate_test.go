@@ -82,3 +82,44 @@ func TestPostdatedDuplicateIsRememberedUntilTheRecordGetsItsExpiry(t *testing.T)
 	r.apply(rules.MarkOutboxSent{Owner: "owner"})
 	basetest.WantEqual(t, "outlasts the duplicate", r.rec.ExpiresAt.After(due.Add(r.Window)), true)
 }
+
+func TestRecordThatOutlivesTheWindowIsStillKeptForALateDuplicate(t *testing.T) {
+	t.Parallel()
+	for name, original := range map[string]struct{ window, ahead time.Duration }{
+		"a longer window": {window: rules.DefaultWindow + 10*oneDay},
+		"postdated":       {window: rules.DefaultWindow, ahead: 10 * oneDay},
+	} {
+		r := newJobRun()
+		r.Window = original.window
+		first := rules.Claim{Owner: "owner", Fingerprint: "digest", Mode: store.NoRerun}
+		first.DatedAt = r.now.Add(original.ahead)
+		r.apply(first)
+		r.apply(rules.Complete{Owner: "owner"})
+		r.Window = rules.DefaultWindow
+		basetest.WantEqual(t, name+": a redelivery wrote", r.duplicate(first), false)
+
+		r.now = r.now.Add(10*oneDay + 23*time.Hour)
+		r.duplicate(rules.Claim{DatedAt: r.now})
+		basetest.WantEqual(t, name+": kept for the window", r.rec.ExpiresAt.After(r.now.Add(r.Window)), true)
+	}
+}
+
+func TestLaterWriteKeepsTheLongerWindowOfADuplicate(t *testing.T) {
+	t.Parallel()
+	unsent := &store.Result{OutboxMessages: []store.OutboxMessage{{To: "mails"}}}
+	for name, events := range map[string][2]rules.Event{
+		"a decision": {
+			rules.FailPermanently{Owner: "owner"},
+			rules.Resolve{To: store.StateCompleted, Operator: "ann", Reason: "ticket"},
+		},
+		"the outbox": {rules.Complete{Owner: "owner", Result: unsent}, rules.MarkOutboxSent{Owner: "owner"}},
+	} {
+		r := finishedPayment(events[0])
+		r.now, r.Window = r.now.Add(5*oneDay), 90*oneDay
+		promised := r.now.Add(r.Window)
+		r.duplicate(rules.Claim{DatedAt: r.now})
+		r.now, r.Window = r.now.Add(oneDay), rules.DefaultWindow
+		r.apply(events[1])
+		basetest.WantEqual(t, "kept after "+name, r.rec.ExpiresAt.After(promised), true)
+	}
+}

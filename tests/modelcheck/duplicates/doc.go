@@ -11,6 +11,5 @@
 //     retry.
 //
 // Unless an operator has allowed it, the handler must not run again within the window after the date of a duplicate
-// that was acknowledged. The exception is a duplicate that is dated less than a day after the original or its
-// first claim.
+// that was acknowledged. The exception is a duplicate that is dated less than a day after the first claim.
 package duplicates

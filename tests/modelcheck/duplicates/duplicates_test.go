@@ -66,7 +66,7 @@ func (w *world) promise(date time.Time) {
 
 // acknowledge makes the promise to a duplicate. If the operation is running again, that run makes its own.
 func (w *world) acknowledge(date time.Time) {
-	if w.rec.Terminal() && date.Sub(optionaltime.Latest(w.datedAt, w.rec.CreatedAt)) >= day {
+	if w.rec.Terminal() && date.Sub(w.rec.CreatedAt) >= day {
 		w.promise(date)
 	}
 }
