@@ -109,8 +109,18 @@ type approval struct {
 // errProposalsChanged wraps ErrNotAllowed so that a skipped dead letter does not hold back the rest of its group.
 var errProposalsChanged = fmt.Errorf("%w: the proposals have changed", dedupe.ErrNotAllowed)
 
-const textProposalsChanged = "Nothing was done, because somebody else made or reviewed a proposal at the same time. " +
-	"Read the proposals again."
+const textProposalsChanged = "Nothing was done, because somebody else made or reviewed a proposal at the same time, " +
+	"or one has expired. Read the proposals again."
+
+// checkProposalsUnchanged does for a decision without a proposal what [Console.approve] does for the others. A large
+// batch takes long enough for somebody to dispute one of its rows.
+func (c *Console) checkProposalsUnchanged(ctx context.Context, seen proposalCase) error {
+	now, err := c.loadCase(ctx, seen.subject, seen.rec)
+	if err == nil && now.proposals.version() != seen.proposals.version() {
+		return errProposalsChanged
+	}
+	return err
+}
 
 // prepareApprovals must be called once before a request approves the given proposals. It updates the feed, so that
 // [Console.approve] also sees an entry that a worker has removed from a history: see [proposalFeed.merge].

@@ -3,9 +3,11 @@ package console_test
 import (
 	"context"
 	"encoding/json"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/claimonce/claimonce/adapters/memqueue"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
@@ -125,5 +127,128 @@ func TestAProposalHidesTheIDOfAMessageWithAKey(t *testing.T) {
 			stored, _ := json.Marshal(proposal)
 			t.Errorf("the message ID is not a hash: %s", stored)
 		}
+	}, requireApproval)
+}
+
+func TestAProposalThatExpiresDuringABatchIsNotCarriedOut(t *testing.T) {
+	slowSends := func(c *console.Config) {
+		c.Client.Queues["refund"] = hookedQueue{c.Client.Queues["refund"], func(err error) error {
+			time.Sleep(3 * time.Second)
+			return err
+		}}
+	}
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		w.EditRecord("order-17", inDoubt)
+		addOrderedDeadLetter(w, "order-17", "refund")
+		addOrderedDeadLetter(w, "order-17", "refund")
+		previewHeldAs(w, "bob").Submit("Propose all 2", "reason=fixed", "count=2")
+		expiry := time.Now().Add(time.Hour)
+		advanceTime(59 * time.Minute)
+		approval := previewHeldAs(w, "cy")
+		advanceTime(time.Until(expiry) - 2*time.Second)
+		approval.Submit("Approve and redrive all 2", "reason=ok", "count=2").WantHTML("has expired")
+		wantSent(t, w, "[order-17]")
+	}, requireApproval, slowSends)
+}
+
+// addOrderedDeadLetter adds a dead letter that is redriven only after the previous one. operation may be empty.
+func addOrderedDeadLetter(w *testEnv, id, operation string) {
+	attributes := map[string]string{"Idempotency-Key": id}
+	if operation != "" {
+		attributes["Operation-Name"] = operation
+	}
+	w.Queue.AddMessage(memqueue.Message{Group: "one", Body: []byte(id), Attributes: attributes})
+}
+
+func TestADeadLetterWithoutAnOperationNameShowsAnExpiredReport(t *testing.T) {
+	withConsole(t, func(_ *testing.T, w *testEnv) {
+		w.EditRecord("order-17", inDoubt)
+		addOrderedDeadLetter(w, "order-17", "")
+		proposePaid(w)
+		advanceTime(61 * time.Minute)
+		previewHeldAs(w, "bob").WantHTML(paidReason).Submit("Propose", "reason=fixed")
+		previewHeldAs(w, "cy").WantHTML(paidReason, ">Approve and redrive<")
+	}, requireApproval)
+}
+
+func proposePaidStep(w *testEnv) {
+	openAs(w, "ann").Click("The step “pay-back” took effect").
+		Submit("Propose", "reason=paid", "provider-id=re_91", "no-provider-id=")
+}
+
+func TestARecordedStepDoesNotBlockADeadLetterWithoutAnOperationName(t *testing.T) {
+	withConsole(t, func(_ *testing.T, w *testEnv) {
+		addOrderedDeadLetter(w, "order-17", "")
+		proposePaidStep(w)
+		openAs(w, "cy").Submit("Approve").WantHTML("<h1>Done")
+		previewHeldAs(w, "bob").WantHTML(">Propose<")
+	}, requireApproval)
+}
+
+func TestARecordedStepDoesNotBlockItsRedriveIfItsAuditEntryIsLost(t *testing.T) {
+	withConsole(t, func(_ *testing.T, w *testEnv) {
+		addOrderedDeadLetter(w, "order-17", "refund")
+		proposePaidStep(w)
+		w.Trail.Before = func(e audit.Entry) error {
+			if e.Outcome == "applied" {
+				return consoletest.ErrDown
+			}
+			return nil
+		}
+		openAs(w, "cy").Submit("Approve").WantHTML("not fully audited")
+		w.Trail.Before = nil
+		previewHeldAs(w, "bob").WantHTML(">Redrive<")
+	}, requireApproval)
+}
+
+func TestAPageFromBeforeAFailedRedriveDoesNotSendItAgain(t *testing.T) {
+	withConsole(t, func(t *testing.T, w *testEnv) {
+		w.EditRecord("order-17", inDoubt)
+		addOrderedDeadLetter(w, "order-17", "refund")
+		previewHeldAs(w, "bob").Submit("Propose", "reason=fixed")
+		first, second := previewHeldAs(w, "cy"), previewHeldAs(w, "dee")
+		first.Submit("Approve and redrive", "reason=ok").WantHTML("Error")
+		second.Submit("Approve and redrive", "reason=ok").WantHTML("may have been carried out")
+		wantSent(t, w, "[order-17]")
+	}, requireApproval, afterSend(func(error) error { return consoletest.ErrDown }))
+}
+
+func TestARejectionThatFollowsTheApprovalOfAnotherDeadLetterIsShown(t *testing.T) {
+	withConsole(t, func(_ *testing.T, w *testEnv) {
+		w.EditRecord("order-17", inDoubt)
+		w.Queue.AddDeadLetters("order-17", "order-17")
+		previewHeldAs(w, "bob").Submit("Propose all 2", "reason=fixed", "count=2")
+		list := w.NewTab("cy", consoletest.AllPermissions).Get("deadletters")
+		items := regexp.MustCompile(`name="item" value="([^"]*)"`).FindAllStringSubmatch(list.Body, -1)
+		list.Submit("Preview the redrive", "item="+items[1][1]).Submit("Approve and redrive", "reason=ok")
+		w.EditRecord("order-17", inDoubt) // The worker's attempt times out again.
+		advanceTime(time.Second)
+		openAs(w, "dee").Submit("Reject", "reason="+paidReason)
+		previewHeldAs(w, "bob").Submit("Propose", "reason=again")
+		previewHeldAs(w, "cy").WantHTML(paidReason, ">Approve and redrive<")
+	}, requireApproval)
+}
+
+func TestAProposalDuringABulkDecisionStopsALaterRow(t *testing.T) {
+	withConsole(t, func(_ *testing.T, w *testEnv) {
+		advanceTime(time.Second)
+		w.AddUnknownRefunds("order-19")
+		for _, id := range []string{"order-17", "order-19"} {
+			w.EditRecord(id, func(r *store.Record) { // Terminating it needs no approval.
+				inDoubt(r)
+				r.UnknownEffect, r.Retry.FirstAttemptAt = store.UnknownEffectNone, time.Now()
+			})
+		}
+		form := w.Replica().NewTab("ann", consoletest.AllPermissions).Get(operation("order-19")).
+			Click("The provider confirms that nothing took effect, and that a retry needs a new downstream key")
+		preview := previewTwoRows(w, "bob", "terminate")
+		w.Trail.Before = func(audit.Entry) error {
+			w.Trail.Before = nil
+			form.Submit("Propose", "reason=still owed")
+			return nil
+		}
+		preview.Submit("Terminate all 2", "reason=old", "count=2").WantHTML("made or reviewed a proposal")
+		w.WantState(store.StateTerminated, "order-17")
+		w.WantState(store.StateRetryable, "order-19")
 	}, requireApproval)
 }

@@ -58,7 +58,7 @@ func proposalsIn(subject proposalSubject, entries []audit.Entry) (list proposalL
 			if undoers := closers[entries[i].ID]; entries[i].Event == eventApprove && len(undoers) > 0 {
 				list[n].reopen(entries[undoers[0]])
 			} else {
-				list[n].close(entries[i], entries[i+1:])
+				list[n].close(entries, i)
 			}
 		}
 	}
@@ -78,13 +78,14 @@ func newProposal(subject proposalSubject, e audit.Entry) approvalProposal {
 	return p
 }
 
-// close applies an entry that closes the proposal. later holds the operators' entries that follow it.
-func (p *approvalProposal) close(e audit.Entry, later []audit.Entry) {
+// close applies the entry at position i, which closes the proposal.
+func (p *approvalProposal) close(entries []audit.Entry, i int) {
+	e, later := entries[i], entries[i+1:]
 	closing := cmp.Or(map[string]proposalClosing{
 		eventApprove: closedByApproval, eventReject: closedByRejection, eventWithdraw: closedByWithdrawal,
 	}[e.Event], closedByReplacement)
 	if closing > p.closing {
-		p.closing = closing
+		p.closing, p.closedAt = closing, i
 		p.closedBy = triage.Actor{Name: e.Operator, Reason: e.Reason}
 	}
 	isOutcome := func(next audit.Entry) bool {

@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -18,34 +19,39 @@ func (c *Console) withProposals(ctx context.Context, deadLetters []deadLetter) [
 	return readConcurrently(deadLetters, func(l deadLetter) deadLetter {
 		l.seen, l.proposalsErr = c.loadCase(ctx, l.subject(), l.Record)
 		if l.proposalsErr == nil {
-			l.proposalsErr = c.checkPossibleOperations(ctx, l)
+			l.possibleProposals, l.proposalsErr = c.loadPossibleProposals(ctx, l)
 		}
 		return l
 	})
 }
 
-// checkPossibleOperations returns an error if the dead letter has a key but no operation name, and any operation with
-// that key has a proposal against its redrive.
-func (c *Console) checkPossibleOperations(ctx context.Context, l deadLetter) error {
+// loadPossibleProposals returns the proposals of the operations that a dead letter with a key but no operation name may
+// belong to, or an error if one of them blocks its redrive.
+func (c *Console) loadPossibleProposals(ctx context.Context, l deadLetter) (all proposalList, _ error) {
 	key := l.subject().Key
-	if key.ID == "" || !l.LacksOperationName() {
-		return nil
+	if !c.cfg.RequireApproval || key.ID == "" || !l.LacksOperationName() {
+		return nil, nil
 	}
 	var operations []string
 	for _, dlq := range c.dlqBatches {
 		operations = append(operations, dlq.routing.Operations...)
 	}
 	for _, key.Operation = range slices.Compact(slices.Sorted(slices.Values(operations))) {
-		_, proposals, err := c.loadProposals(ctx, subjectOfKey(key))
-		if err != nil {
-			return err
+		rec, err := c.loadRecord(ctx, key.StoreID())
+		if err != nil && !errors.Is(err, triage.ErrNotFound) {
+			return nil, err
 		}
-		if proposals.blocks(approvalProposal{Action: triage.ActionRedrive}) {
-			return fmt.Errorf("%w: the dead letter may belong to the %s operation with the same key, "+
+		seen, err := c.loadCase(ctx, subjectOfKey(key), rec)
+		if err != nil {
+			return nil, err
+		}
+		if seen.proposals.blocks(approvalProposal{Action: triage.ActionRedrive}) {
+			return nil, fmt.Errorf("%w: the dead letter may belong to the %s operation with the same key, "+
 				"so review that operation's proposals first", dedupe.ErrNotAllowed, key.Operation)
 		}
+		all = append(all, seen.proposals...)
 	}
-	return nil
+	return all, nil
 }
 
 // proposalMessageID returns the name under which proposals refer to the dead letter. A message's ID can be its key,
@@ -88,7 +94,7 @@ func (l deadLetter) approvedByRedrive() proposalList {
 func (c *Console) requireRedriveApproval(f *actionConfirmationForm, row *plannedRowAction, user User, l deadLetter) {
 	next := approvalProposal{Action: triage.ActionRedrive, By: triage.Actor{Name: user.Name}}
 	next.Title, next.MessageID = redriveTitle, l.proposalMessageID()
-	row.proposals = l.seen.proposals
+	row.proposals = slices.Concat(l.seen.proposals, l.possibleProposals)
 	f.warnOfProposals(row.proposals, next)
 	approvable := l.approvedByRedrive().filter(func(p approvalProposal) bool {
 		return p.Revision == l.Record.Revision && !p.IsProposedBy(user.Name) && !p.IsFromEarlierRelease
@@ -132,7 +138,7 @@ func (r redriveApprovals) approve(ctx context.Context, l redrive.DeadLetter) err
 	row := r.rows[i]
 	err := c.checkRecordUnchanged(ctx, l)
 	if err == nil {
-		err = c.checkPossibleOperations(ctx, row)
+		_, err = c.loadPossibleProposals(ctx, row)
 	}
 	if err != nil {
 		return err
@@ -140,6 +146,9 @@ func (r redriveApprovals) approve(ctx context.Context, l redrive.DeadLetter) err
 	if approved := row.approvedByRedrive(); len(approved) > 0 {
 		r.approvals[i], err = c.approve(ctx, row.seen, r.by, approved)
 		return err
+	}
+	if c.cfg.RequireApproval && row.CanPayAgain { // Its proposal has expired since the request began.
+		return errProposalsChanged
 	}
 	// A large batch takes long enough for somebody to report a payment.
 	now, err := c.loadCase(ctx, row.subject(), row.Record)
