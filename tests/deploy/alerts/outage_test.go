@@ -120,6 +120,7 @@ func TestOrderedGroupThatIsBehindPages(t *testing.T) {
 			for range 3 {
 				w.sendToGroup("g", lostOnce)
 			}
+			w.sendToGroup("g", "") // The alert fires only if a message waits behind the payment.
 		}}, row{}, 145)
 		wantFirstPage(t, on, rec, failingAlarm, longBurstLabels, 120)
 	})
