@@ -58,9 +58,9 @@ func (k OutageKind) duration() time.Duration {
 		return 30 * time.Second
 	case DownForLong:
 		return 10 * time.Minute
-	default:
-		return time.Minute
+	case BusyAndFrozen, QuietAndFrozen, BusyAndHealthy:
 	}
+	return time.Minute
 }
 
 func (k OutageKind) refundInterval() time.Duration {
