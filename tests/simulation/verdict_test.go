@@ -45,18 +45,33 @@ func (s *simulation) drainAndVerify(all []demand, last *process) {
 	if s.failed() {
 		return
 	}
+	s.redriveUntilEachHadItsAttempts(all)
+	s.check(all, true)
+	s.checkResends(all)
+}
+
+// redriveUntilEachHadItsAttempts allows for the cases in which one redrive is not enough. If a message was
+// dead-lettered before its attempts ran out, the first redrive gets only the remaining ones. And with a low
+// maxReceiveCount, an operation's remaining scripted failures can use up the redriven message's deliveries too.
+func (s *simulation) redriveUntilEachHadItsAttempts(all []demand) {
+	// An ordered message whose handler has panicked is dead-lettered while its outcome is still unknown.
+	leftEarly := map[string]bool{}
+	for _, l := range s.transport.deadLetters() {
+		if l.reason == deadletter.OutcomeUnknown && s.record(l.key).Retry.Attempt > 0 {
+			leftEarly[l.key] = true
+		}
+	}
 	s.redrive(all)
-	// One redrive may not be enough. With a low maxReceiveCount, an operation's remaining scripted failures can use up
-	// the redriven message's deliveries too. Also, if the deliveries ran out before the attempts did, the first redrive
-	// gets only the remaining attempts.
+	usedTheRest := func(d demand) bool { return leftEarly[d.key] && s.record(d.key).Retry.ExhaustedMessageID != "" }
+	if slices.ContainsFunc(all, usedTheRest) {
+		s.redrive(all)
+	}
 	ranOut := func(d demand) bool {
 		return s.ranOutOfDeliveries(d.key) && s.record(d.key).State == store.StateRetryable
 	}
 	for i := 0; i < s.maxAttempts && slices.ContainsFunc(all, ranOut); i += s.receives {
 		s.redrive(all)
 	}
-	s.check(all, true)
-	s.checkResends(all)
 }
 
 func (s *simulation) redrive(all []demand) {
