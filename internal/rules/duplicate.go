@@ -62,7 +62,7 @@ func (m *stateMachine) extendRetention(e ExtendRetention) Decision {
 		return m.noChange(outcome.Repeated)
 	}
 	next := cloneRecord(rec)
-	// An operator's decision computes a new expiry from the stored window.
+	// An operator's decision and the outbox compute a new expiry from the stored window.
 	next.Window = max(rec.Window, m.Window.Truncate(time.Millisecond), m.windowIfPostdated(e.DatedAt, m.now))
 	if !rec.ExpiresAt.IsZero() {
 		next.ExpiresAt = m.windowEndAfter(e.DatedAt, m.now).Add(extensionStep).Truncate(time.Second)

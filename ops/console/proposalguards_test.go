@@ -78,11 +78,8 @@ func TestAReportDuringABatchStopsALaterDeadLetter(t *testing.T) {
 			inDoubt(r)
 			r.Downstream.KeyExpiresAt = r.CreatedAt.AddDate(0, 0, 1) // The redrive needs no approval.
 		})
-		for _, id := range []string{"order-17", "order-17"} {
-			w.Queue.AddMessage(memqueue.Message{Group: "one", Attributes: map[string]string{
-				"Idempotency-Key": id, "Operation-Name": "refund",
-			}})
-		}
+		addOrderedDeadLetter(w, "order-17", "refund")
+		addOrderedDeadLetter(w, "order-17", "refund")
 		form := openAs(w, "ann").Click(allDone)
 		report = sync.OnceFunc(func() { form.Submit("Propose", "reason="+paidReason) })
 		previewHeldAs(w, "bob").Submit("Redrive all 2", "reason=fixed", "count=2").

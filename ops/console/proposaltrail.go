@@ -85,7 +85,7 @@ func (p *approvalProposal) close(entries []audit.Entry, i int) {
 		eventApprove: closedByApproval, eventReject: closedByRejection, eventWithdraw: closedByWithdrawal,
 	}[e.Event], closedByReplacement)
 	if closing > p.closing {
-		p.closing, p.closedAt = closing, i
+		p.closing, p.closeIndex = closing, i
 		p.closedBy = triage.Actor{Name: e.Operator, Reason: e.Reason}
 	}
 	isOutcome := func(next audit.Entry) bool {
