@@ -27,9 +27,9 @@ import (
 // A Job is one piece of work for a worker whose handler takes a T. Key and Body are required. The worker
 // usually handles it with consumer.Job.
 type Job[T any] struct {
-	// Key identifies the work, and is sent as the Idempotency-Key attribute. The worker runs each key once, so use an
-	// ID that stays the same if you enqueue the job again, such as "invoice-17". Don't use the ID of the customer that
-	// the job is about, or that customer's next job is skipped.
+	// Key identifies the work, and is sent as the Idempotency-Key attribute. The worker skips a key that has
+	// completed, so use an ID that stays the same if you enqueue the job again, such as "invoice-17". Don't use the ID
+	// of the customer that the job is about, or that customer's next job is skipped.
 	//
 	// A key is any visible text of 1 to 255 characters that does not begin or end with a space or a quote.
 	Key string

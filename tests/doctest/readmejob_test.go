@@ -13,8 +13,9 @@ import (
 
 // This file checks that the job shown in the README compiles.
 
-func _(ctx context.Context, sender *sqs.Sender) error {
+func _(ctx context.Context) error {
 	type Invoice struct{ To string }
+	sender := sqs.NewSender(sqs.SenderConfig{})
 	job := producer.Job[Invoice]{Key: "invoice-17", Body: Invoice{To: "ann@example.com"}}
 	err := producer.Enqueue(ctx, sender, os.Getenv("QUEUE_URL"), job)
 	return err

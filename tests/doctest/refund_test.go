@@ -24,7 +24,7 @@ type Bank interface {
 
 func _(ctx context.Context, bank Bank) error {
 	err := consumer.Run(ctx, consumer.Config{
-		Operation: "refund",
+		Operation: "refund", // Keys are scoped to this name, so never change it.
 		Source:    sqs.Queue(os.Getenv("QUEUE_URL")),
 		Store:     dynamo.Table("claimonce"),
 		Handler:   consumer.Call(bank.Refund),     // func(ctx, downstreamKey string, r Refund) (id string, err error)
