@@ -58,12 +58,33 @@ type proposalCase struct {
 	subject   proposalSubject
 	rec       store.Record // absent if there is none, or the console doesn't know its key
 	proposals proposalList // those that are current for rec
+	nameless  proposalList // see [Console.loadNamelessObjections]
+}
+
+// version changes whenever the operator must read the proposals again.
+func (seen proposalCase) version() string {
+	return slices.Concat(seen.proposals, seen.nameless).version()
 }
 
 // loadCase reads the proposals for a record that has just been read.
 func (c *Console) loadCase(ctx context.Context, s proposalSubject, rec store.Record) (proposalCase, error) {
 	_, proposals, err := c.loadProposals(ctx, s)
-	return proposalCase{s, rec, proposals.current(rec)}, err
+	seen := proposalCase{subject: s, rec: rec, proposals: proposals.current(rec)}
+	if err == nil {
+		seen.nameless, err = c.loadNamelessObjections(ctx, s.Key)
+	}
+	return seen, err
+}
+
+// loadNamelessObjections returns the objections to redriving a dead letter that has an operation's key but no operation
+// name. Those have a history of their own, but may report the operation's payment.
+func (c *Console) loadNamelessObjections(ctx context.Context, key store.Key) (proposalList, error) {
+	if key.ID == "" || key.Operation == "" || c.hidesNamelessDeadLetters() {
+		return nil, nil
+	}
+	key.Operation = ""
+	_, proposals, err := c.loadProposals(ctx, subjectOfKey(key))
+	return proposals.objections(), err
 }
 
 // appendProposalEntry stores an entry, and then returns its ID and all the subject's proposals as they are without it.
@@ -112,11 +133,11 @@ var errProposalsChanged = fmt.Errorf("%w: the proposals have changed", dedupe.Er
 const textProposalsChanged = "Nothing was done, because somebody else made or reviewed a proposal at the same time, " +
 	"or one has expired. Read the proposals again."
 
-// checkProposalsUnchanged does for a decision without a proposal what [Console.approve] does for the others. A large
-// batch takes long enough for somebody to dispute one of its rows.
+// checkProposalsUnchanged precedes a decision that needs no approval, because a large batch takes long enough for
+// somebody to dispute one of its rows. A proposal that is made after this check is outdated by the decision.
 func (c *Console) checkProposalsUnchanged(ctx context.Context, seen proposalCase) error {
 	now, err := c.loadCase(ctx, seen.subject, seen.rec)
-	if err == nil && now.proposals.version() != seen.proposals.version() {
+	if err == nil && now.version() != seen.version() {
 		return errProposalsChanged
 	}
 	return err
@@ -145,9 +166,14 @@ func (c *Console) approve(
 	a := approval{by: by, seen: seen, data: audit.Proposal{Closes: approved.ids(), MessageID: approved[0].MessageID}}
 	id, others, err := c.appendProposalEntry(ctx, seen, by, eventApprove, a.data)
 	a.id = id
+	now := proposalCase{proposals: others.current(seen.rec)}
+	if err == nil {
+		now.nameless, err = c.loadNamelessObjections(ctx, seen.subject.Key)
+	}
 	// The operator may be approving other dead letters with the same key, whose proposals therefore change.
 	matters := func(p approvalProposal) bool { return p.competesWith(approved[0]) || p.isRefused() }
-	if err == nil && others.current(seen.rec).filter(matters).version() != seen.proposals.filter(matters).version() {
+	now.proposals, seen.proposals = now.proposals.filter(matters), seen.proposals.filter(matters)
+	if err == nil && now.version() != seen.version() {
 		err = errProposalsChanged
 	}
 	if err != nil {

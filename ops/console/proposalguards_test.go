@@ -3,7 +3,6 @@ package console_test
 import (
 	"context"
 	"encoding/json"
-	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -210,34 +209,19 @@ func TestAPageFromBeforeAFailedRedriveDoesNotSendItAgain(t *testing.T) {
 	}, requireApproval, afterSend(func(error) error { return consoletest.ErrDown }))
 }
 
-func TestARejectionThatFollowsTheApprovalOfAnotherDeadLetterIsShown(t *testing.T) {
-	withConsole(t, func(_ *testing.T, w *testEnv) {
-		w.EditRecord("order-17", inDoubt)
-		w.Queue.AddDeadLetters("order-17", "order-17")
-		previewHeldAs(w, "bob").Submit("Propose all 2", "reason=fixed", "count=2")
-		list := w.NewTab("cy", consoletest.AllPermissions).Get("deadletters")
-		items := regexp.MustCompile(`name="item" value="([^"]*)"`).FindAllStringSubmatch(list.Body, -1)
-		list.Submit("Preview the redrive", "item="+items[1][1]).Submit("Approve and redrive", "reason=ok")
-		w.EditRecord("order-17", inDoubt) // The worker's attempt times out again.
-		advanceTime(time.Second)
-		openAs(w, "dee").Submit("Reject", "reason="+paidReason)
-		previewHeldAs(w, "bob").Submit("Propose", "reason=again")
-		previewHeldAs(w, "cy").WantHTML(paidReason, ">Approve and redrive<")
-	}, requireApproval)
+// needsNewKey is a choice for an operation that [unpaidAndRetryable] has edited.
+const needsNewKey = "The provider confirms that nothing took effect, and that a retry needs a new downstream key"
+
+// unpaidAndRetryable makes a record that can be terminated without an approval.
+func unpaidAndRetryable(r *store.Record) {
+	inDoubt(r)
+	r.UnknownEffect, r.Retry.FirstAttemptAt = store.UnknownEffectNone, time.Now()
 }
 
 func TestAProposalDuringABulkDecisionStopsALaterRow(t *testing.T) {
 	withConsole(t, func(_ *testing.T, w *testEnv) {
-		advanceTime(time.Second)
-		w.AddUnknownRefunds("order-19")
-		for _, id := range []string{"order-17", "order-19"} {
-			w.EditRecord(id, func(r *store.Record) { // Terminating it needs no approval.
-				inDoubt(r)
-				r.UnknownEffect, r.Retry.FirstAttemptAt = store.UnknownEffectNone, time.Now()
-			})
-		}
-		form := w.Replica().NewTab("ann", consoletest.AllPermissions).Get(operation("order-19")).
-			Click("The provider confirms that nothing took effect, and that a retry needs a new downstream key")
+		addSecondRow(w, unpaidAndRetryable)
+		form := w.Replica().NewTab("ann", consoletest.AllPermissions).Get(operation("order-19")).Click(needsNewKey)
 		preview := previewTwoRows(w, "bob", "terminate")
 		w.Trail.Before = func(audit.Entry) error {
 			w.Trail.Before = nil
@@ -247,5 +231,23 @@ func TestAProposalDuringABulkDecisionStopsALaterRow(t *testing.T) {
 		preview.Submit("Terminate all 2", "reason=old", "count=2").WantHTML("made or reviewed a proposal")
 		w.WantState(store.StateTerminated, "order-17")
 		w.WantState(store.StateRetryable, "order-19")
+	}, requireApproval)
+}
+
+func TestABulkDecisionSaysWhoHasDecidedALaterRow(t *testing.T) {
+	withConsole(t, func(_ *testing.T, w *testEnv) {
+		addSecondRow(w, unpaidAndRetryable)
+		other := w.Replica()
+		open := func(user string) consoletest.BrowserPage {
+			return other.NewTab(user, consoletest.AllPermissions).Get(operation("order-19"))
+		}
+		preview := previewTwoRows(w, "bob", "terminate")
+		w.Trail.Before = func(audit.Entry) error {
+			w.Trail.Before = nil
+			open("ann").Click(needsNewKey).Submit("Propose", "reason=still owed")
+			open("cy").Submit("Approve").WantHTML("<h1>Done")
+			return nil
+		}
+		preview.Submit("Terminate all 2", "reason=old", "count=2").WantHTML("cy decided")
 	}, requireApproval)
 }

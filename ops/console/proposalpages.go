@@ -20,10 +20,10 @@ const textConflict = "None of them can be approved until those that are wrong ar
 type proposalView struct {
 	approvalProposal
 	InConflict bool         // Another proposal blocks this one.
-	Overruled  proposalList // the closed proposals that speak against this one
-	Shown      string       // the version of the operation's proposals, which the approver's form posts back
+	Overruled  proposalList // the proposals that speak against this one without blocking it
 
 	// The overview does not set these.
+	Shown    string // the version of the operation's proposals, which the approver's form posts back
 	Plan     triage.DecisionPlan
 	Outdated bool // The record has changed since the proposal was made.
 }
@@ -36,7 +36,7 @@ type proposalViews []proposalView
 func (l proposalList) views() (views proposalViews) {
 	for _, p := range l.open() {
 		views = append(views, proposalView{
-			approvalProposal: p, InConflict: l.blocks(p), Shown: l.version(),
+			approvalProposal: p, InConflict: l.blocks(p),
 			Overruled: l.against(p).filter(func(other approvalProposal) bool { return !other.isOpen() }),
 		})
 	}
@@ -55,6 +55,7 @@ func (views proposalViews) ConflictAdvice() string {
 func (c *Console) proposalViewsOf(seen proposalCase) proposalViews {
 	views := seen.proposals.views()
 	for i, p := range views {
+		views[i].Shown, views[i].Overruled = seen.version(), slices.Concat(p.Overruled, seen.nameless)
 		switch {
 		case seen.subject.Key.ID == "": // There is no record to compare the proposal with.
 		case p.Action == triage.ActionRedrive:
@@ -81,6 +82,9 @@ func (c *Console) loadForReview(
 		err = nil // A dead letter may have no record.
 	}
 	seen.proposals = all.current(seen.rec)
+	if err == nil {
+		seen.nameless, err = c.loadNamelessObjections(ctx, seen.subject.Key)
+	}
 	return seen, all, err
 }
 

@@ -100,6 +100,7 @@ func (p *approvalProposal) close(entries []audit.Entry, i int) {
 // reopen applies an entry that closes one of the proposal's approvals.
 func (p *approvalProposal) reopen(e audit.Entry) {
 	if e.Event != eventCancelApproval {
+		p.failures++
 		p.unconfirmed = e.Operator
 	}
 }

@@ -37,19 +37,20 @@ func (c *Console) loadPossibleProposals(ctx context.Context, l deadLetter) (all 
 		operations = append(operations, dlq.routing.Operations...)
 	}
 	for _, key.Operation = range slices.Compact(slices.Sorted(slices.Values(operations))) {
-		rec, err := c.loadRecord(ctx, key.StoreID())
+		_, proposals, err := c.loadProposals(ctx, subjectOfKey(key))
+		if err == nil && len(proposals) > 0 {
+			var rec store.Record
+			rec, err = c.loadRecord(ctx, key.StoreID())
+			proposals = proposals.current(rec)
+		}
 		if err != nil && !errors.Is(err, triage.ErrNotFound) {
 			return nil, err
 		}
-		seen, err := c.loadCase(ctx, subjectOfKey(key), rec)
-		if err != nil {
-			return nil, err
-		}
-		if seen.proposals.blocks(approvalProposal{Action: triage.ActionRedrive}) {
+		if proposals.blocks(approvalProposal{Action: triage.ActionRedrive}) {
 			return nil, fmt.Errorf("%w: the dead letter may belong to the %s operation with the same key, "+
 				"so review that operation's proposals first", dedupe.ErrNotAllowed, key.Operation)
 		}
-		all = append(all, seen.proposals...)
+		all = append(all, proposals...)
 	}
 	return all, nil
 }
@@ -89,17 +90,27 @@ func (l deadLetter) approvedByRedrive() proposalList {
 	return l.seen.proposals.open().filter(l.isSubjectOf)
 }
 
+// approvableBy returns the proposals to redrive the dead letter for which the named user counts as a second operator.
+func (l deadLetter) approvableBy(user string) proposalList {
+	return l.approvedByRedrive().filter(func(p approvalProposal) bool {
+		return p.Revision == l.Record.Revision && !p.IsProposedBy(user) && !p.IsFromEarlierRelease
+	})
+}
+
 // requireRedriveApproval changes a risky or disputed row so that confirming it either proposes the redrive or approves
 // another operator's proposal.
 func (c *Console) requireRedriveApproval(f *actionConfirmationForm, row *plannedRowAction, user User, l deadLetter) {
 	next := approvalProposal{Action: triage.ActionRedrive, By: triage.Actor{Name: user.Name}}
 	next.Title, next.MessageID = redriveTitle, l.proposalMessageID()
-	row.proposals = slices.Concat(l.seen.proposals, l.possibleProposals)
-	f.warnOfProposals(row.proposals, next)
-	approvable := l.approvedByRedrive().filter(func(p approvalProposal) bool {
-		return p.Revision == l.Record.Revision && !p.IsProposedBy(user.Name) && !p.IsFromEarlierRelease
-	})
-	switch disputed := row.proposals.blocks(next); {
+	row.seen = l.seen
+	row.seen.proposals = slices.Concat(l.seen.proposals, l.possibleProposals)
+	f.warnOfProposals(row.seen, next)
+	// An outage that leaves a send in doubt can also lose the entry that would have reopened its proposal.
+	for _, p := range l.seen.proposals.filter(l.isSubjectOf).filter(approvalProposal.isApproved) {
+		f.addWarning(p.Summary())
+	}
+	approvable := l.approvableBy(user.Name)
+	switch disputed := row.seen.proposals.blocks(next); {
 	case !l.CanPayAgain && !disputed:
 	case len(approvable) > 0 && !disputed && user.can(Decide):
 		p := approvable[0]
@@ -136,19 +147,21 @@ func (c *Console) newRedriveApprovals(
 func (r redriveApprovals) approve(ctx context.Context, l redrive.DeadLetter) error {
 	c, i := r.console, indexOfMessage(r.rows, l)
 	row := r.rows[i]
-	err := c.checkRecordUnchanged(ctx, l)
-	if err == nil {
-		_, err = c.loadPossibleProposals(ctx, row)
-	}
-	if err != nil {
+	if err := c.checkRecordUnchanged(ctx, l.Record); err != nil {
 		return err
+	}
+	possible, err := c.loadPossibleProposals(ctx, row)
+	switch {
+	case err != nil:
+		return err
+	case possible.objections().version() != row.possibleProposals.objections().version():
+		return errProposalsChanged
+	case c.cfg.RequireApproval && row.CanPayAgain && len(row.approvableBy(r.by.Name)) == 0:
+		return errProposalsChanged // Its proposal has expired since the request began.
 	}
 	if approved := row.approvedByRedrive(); len(approved) > 0 {
 		r.approvals[i], err = c.approve(ctx, row.seen, r.by, approved)
 		return err
-	}
-	if c.cfg.RequireApproval && row.CanPayAgain { // Its proposal has expired since the request began.
-		return errProposalsChanged
 	}
 	// A large batch takes long enough for somebody to report a payment.
 	now, err := c.loadCase(ctx, row.subject(), row.Record)
