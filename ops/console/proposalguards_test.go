@@ -123,6 +123,7 @@ func TestAProposalHidesTheIDOfAMessageWithAKey(t *testing.T) {
 			stored, _ := json.Marshal(proposal)
 			t.Errorf("the message ID is not a hash: %s", stored)
 		}
+		openAs(w, "cy").WantHTML("bob proposes").WantAbsent("message id is")
 	}, requireApproval)
 }
 
