@@ -58,12 +58,12 @@ type proposalCase struct {
 	subject   proposalSubject
 	rec       store.Record // absent if there is none, or the console doesn't know its key
 	proposals proposalList // those that are current for rec
-	nameless  proposalList // see [Console.loadNamelessObjections]
+	related   proposalList // see [Console.loadRelated]
 }
 
 // version changes whenever the operator must read the proposals again.
 func (seen proposalCase) version() string {
-	return slices.Concat(seen.proposals, seen.nameless).version()
+	return slices.Concat(seen.proposals, seen.related).version()
 }
 
 // loadCase reads the proposals for a record that has just been read.
@@ -71,20 +71,9 @@ func (c *Console) loadCase(ctx context.Context, s proposalSubject, rec store.Rec
 	_, proposals, err := c.loadProposals(ctx, s)
 	seen := proposalCase{subject: s, rec: rec, proposals: proposals.current(rec)}
 	if err == nil {
-		seen.nameless, err = c.loadNamelessObjections(ctx, s.Key)
+		seen.related, err = c.loadRelated(ctx, s.Key)
 	}
 	return seen, err
-}
-
-// loadNamelessObjections returns the objections to redriving a dead letter that has an operation's key but no operation
-// name. Those have a history of their own, but may report the operation's payment.
-func (c *Console) loadNamelessObjections(ctx context.Context, key store.Key) (proposalList, error) {
-	if key.ID == "" || key.Operation == "" || c.hidesNamelessDeadLetters() {
-		return nil, nil
-	}
-	key.Operation = ""
-	_, proposals, err := c.loadProposals(ctx, subjectOfKey(key))
-	return proposals.objections(), err
 }
 
 // appendProposalEntry stores an entry, and then returns its ID and all the subject's proposals as they are without it.
@@ -166,14 +155,12 @@ func (c *Console) approve(
 	a := approval{by: by, seen: seen, data: audit.Proposal{Closes: approved.ids(), MessageID: approved[0].MessageID}}
 	id, others, err := c.appendProposalEntry(ctx, seen, by, eventApprove, a.data)
 	a.id = id
-	now := proposalCase{proposals: others.current(seen.rec)}
 	if err == nil {
-		now.nameless, err = c.loadNamelessObjections(ctx, seen.subject.Key)
+		err = c.checkRelated(ctx, seen)
 	}
 	// The operator may be approving other dead letters with the same key, whose proposals therefore change.
 	matters := func(p approvalProposal) bool { return p.competesWith(approved[0]) || p.isRefused() }
-	now.proposals, seen.proposals = now.proposals.filter(matters), seen.proposals.filter(matters)
-	if err == nil && now.version() != seen.version() {
+	if err == nil && others.current(seen.rec).filter(matters).version() != seen.proposals.filter(matters).version() {
 		err = errProposalsChanged
 	}
 	if err != nil {

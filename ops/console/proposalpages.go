@@ -55,7 +55,7 @@ func (views proposalViews) ConflictAdvice() string {
 func (c *Console) proposalViewsOf(seen proposalCase) proposalViews {
 	views := seen.proposals.views()
 	for i, p := range views {
-		views[i].Shown, views[i].Overruled = seen.version(), slices.Concat(p.Overruled, seen.nameless)
+		views[i].Shown, views[i].Overruled = seen.version(), slices.Concat(p.Overruled, seen.related)
 		switch {
 		case seen.subject.Key.ID == "": // There is no record to compare the proposal with.
 		case p.Action == triage.ActionRedrive:
@@ -82,8 +82,8 @@ func (c *Console) loadForReview(
 		err = nil // A dead letter may have no record.
 	}
 	seen.proposals = all.current(seen.rec)
-	if err == nil {
-		seen.nameless, err = c.loadNamelessObjections(ctx, seen.subject.Key)
+	if err == nil && seen.subject.Key.Operation != "" { // A blocked redrive must not prevent its own rejection.
+		seen.related, err = c.loadRelated(ctx, seen.subject.Key)
 	}
 	return seen, all, err
 }

@@ -1,19 +1,14 @@
 package console_test
 
 import (
-	"context"
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
-	"github.com/claimonce/claimonce/dedupe"
-	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/internal/testkit/consoletest"
 	"github.com/claimonce/claimonce/ops/audit"
-	"github.com/claimonce/claimonce/ops/console"
 	"github.com/claimonce/claimonce/store"
 )
 
@@ -30,80 +25,6 @@ func previewPositions(w *testEnv, user string, positions ...int) consoletest.Bro
 		}
 	}
 	return list.Submit("Preview the redrive")
-}
-
-// proposeNamelessRedrive returns the page on which dee can reject the proposal.
-func proposeNamelessRedrive(w *testEnv) consoletest.BrowserPage {
-	addOrderedDeadLetter(w, "order-17", "")
-	previewHeldAs(w, "bob").Submit("Propose", "reason=fixed")
-	return w.NewTab("dee", consoletest.AllPermissions).
-		Get("proposals?hash=" + dedupe.Key{ID: "order-17"}.Hash()).WantHTML(">Reject<")
-}
-
-func TestARejectedRedriveWithoutAnOperationNameIsShownBeforeARetry(t *testing.T) {
-	withConsole(t, func(_ *testing.T, w *testEnv) {
-		proposeNamelessRedrive(w).Submit("Reject", "reason="+paidReason)
-		openAs(w, "bob").Click(runAgain).WantHTML(paidReason).Submit("Propose", "reason=unpaid")
-		openAs(w, "cy").WantHTML(paidReason).Submit("Approve").WantHTML("<h1>Done")
-	}, requireApproval)
-}
-
-func TestARejectedRedriveWithoutAnOperationNameOutdatesAnApprovalPage(t *testing.T) {
-	withConsole(t, func(_ *testing.T, w *testEnv) {
-		review := proposeNamelessRedrive(w)
-		proposeRetry(w)
-		approval := openAs(w, "cy")
-		review.Submit("Reject", "reason="+paidReason)
-		approval.Submit("Approve").WantHTML("nothing was changed")
-		w.WantState(store.StateUnknown, "order-17")
-	}, requireApproval)
-}
-
-func TestARejectedRedriveWithoutAnOperationNameStopsAConcurrentApproval(t *testing.T) {
-	withConsole(t, func(_ *testing.T, w *testEnv) {
-		review := proposeNamelessRedrive(w)
-		proposeRetry(w)
-		w.Trail.Before = func(audit.Entry) error {
-			w.Trail.Before = nil
-			review.Submit("Reject", "reason="+paidReason)
-			return nil
-		}
-		openAs(w, "cy").Submit("Approve").WantHTML("made or reviewed a proposal")
-		w.WantState(store.StateUnknown, "order-17")
-	}, requireApproval)
-}
-
-func TestAConsoleForOneOperationHidesTheProposalsOfADeadLetterWithoutAName(t *testing.T) {
-	withConsole(t, func(_ *testing.T, w *testEnv) {
-		proposeNamelessRedrive(w).Submit("Reject", "reason="+paidReason)
-		scoped := w.Replica(func(c *console.Config) { c.Scope.Operation = "refund" })
-		openAs(scoped, "bob").Click(runAgain).WantAbsent(paidReason)
-	}, requireApproval)
-}
-
-func TestARejectionDuringABatchStopsAnotherDeadLetterWithItsKey(t *testing.T) {
-	for _, names := range [][2]string{{"refund", "refund"}, {"", "refund"}, {"refund", ""}} {
-		sent, rejected := names[0], names[1]
-		t.Run(sent+" after "+rejected, func(t *testing.T) {
-			var reject func()
-			withConsole(t, func(t *testing.T, w *testEnv) {
-				w.EditRecord("order-17", inDoubt)
-				addOrderedDeadLetter(w, "order-18", "refund")
-				addOrderedDeadLetter(w, "order-17", sent)
-				addOrderedDeadLetter(w, "order-17", rejected)
-				receiveDeadLetters(w)
-				previewPositions(w, "bob", 2).Submit("Propose", "reason=fixed")
-				key := dedupe.Key{Operation: rejected, ID: "order-17"}
-				review := w.NewTab("dee", consoletest.AllPermissions).
-					Get("proposals?operation=" + rejected + "&hash=" + key.Hash())
-				reject = sync.OnceFunc(func() { review.Submit("Reject", "reason="+paidReason) })
-				previewPositions(w, "bob", 0, 1).Submit("Propose all 2", "reason=fixed", "count=2")
-				previewPositions(w, "cy", 0, 1).Submit("Approve and redrive all 2", "reason=ok", "count=2")
-				wantSent(t, w, "[order-18]")
-				previewPositions(w, "cy", 0).WantHTML(paidReason, ">Approve and redrive<")
-			}, requireApproval, withSlowQueue, afterSend(func(err error) error { reject(); return err }))
-		})
-	}
 }
 
 func TestAnApproversOwnProposalDoesNotStandInForOneThatExpiresDuringABatch(t *testing.T) {
@@ -215,24 +136,10 @@ func TestAReportIsShownIfItsStepCompletesWithAnotherProviderID(t *testing.T) {
 	}, requireApproval)
 }
 
-// newerRecordStore cannot read the records of the thumbnail operation.
-type newerRecordStore struct{ store.Store }
-
-func (s newerRecordStore) Load(ctx context.Context, key dedupe.Key) (store.Record, error) {
-	if key.Operation == "thumbnail" {
-		return store.Record{}, store.ErrNewerSchema
-	}
-	return s.Store.Load(ctx, key)
-}
-
-func TestAnUnreadableRecordWithoutProposalsDoesNotBlockAnotherQueuesRedrive(t *testing.T) {
-	withConsole(t, func(t *testing.T, w *testEnv) {
-		client, err := dedupe.NewClient(newerRecordStore{w.Store}, dedupe.Config{})
-		basetest.Must(t, err)
-		w.Config.Client.Dedupe = client
-		w.Config.Client.Queues["thumbnail"] = consoletest.New(t).Queue
-		w.Restart()
-		addOrderedDeadLetter(w, "order-17", "")
-		previewHeldAs(w, "bob").WantHTML("A second operator must approve")
+func TestAnApprovedRedriveCausesNoWarningAboutAnotherDeadLetter(t *testing.T) {
+	withConsole(t, func(_ *testing.T, w *testEnv) {
+		redriveOneOfTwo(w)
+		previewHeldAs(w, "dee").WantHTML(">Approve and redrive<").
+			WantAbsent(mayHaveBeenSent).WantAbsent("bob proposes")
 	}, requireApproval)
 }

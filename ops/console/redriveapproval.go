@@ -2,11 +2,8 @@ package console
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 
-	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/internal/redrive"
 	"github.com/claimonce/claimonce/internal/triage"
 	"github.com/claimonce/claimonce/store"
@@ -18,41 +15,8 @@ import (
 func (c *Console) withProposals(ctx context.Context, deadLetters []deadLetter) []deadLetter {
 	return readConcurrently(deadLetters, func(l deadLetter) deadLetter {
 		l.seen, l.proposalsErr = c.loadCase(ctx, l.subject(), l.Record)
-		if l.proposalsErr == nil {
-			l.possibleProposals, l.proposalsErr = c.loadPossibleProposals(ctx, l)
-		}
 		return l
 	})
-}
-
-// loadPossibleProposals returns the proposals of the operations that a dead letter with a key but no operation name may
-// belong to, or an error if one of them blocks its redrive.
-func (c *Console) loadPossibleProposals(ctx context.Context, l deadLetter) (all proposalList, _ error) {
-	key := l.subject().Key
-	if !c.cfg.RequireApproval || key.ID == "" || !l.LacksOperationName() {
-		return nil, nil
-	}
-	var operations []string
-	for _, dlq := range c.dlqBatches {
-		operations = append(operations, dlq.routing.Operations...)
-	}
-	for _, key.Operation = range slices.Compact(slices.Sorted(slices.Values(operations))) {
-		_, proposals, err := c.loadProposals(ctx, subjectOfKey(key))
-		if err == nil && len(proposals) > 0 {
-			var rec store.Record
-			rec, err = c.loadRecord(ctx, key.StoreID())
-			proposals = proposals.current(rec)
-		}
-		if err != nil && !errors.Is(err, triage.ErrNotFound) {
-			return nil, err
-		}
-		if proposals.blocks(approvalProposal{Action: triage.ActionRedrive}) {
-			return nil, fmt.Errorf("%w: the dead letter may belong to the %s operation with the same key, "+
-				"so review that operation's proposals first", dedupe.ErrNotAllowed, key.Operation)
-		}
-		all = append(all, proposals...)
-	}
-	return all, nil
 }
 
 // proposalMessageID returns the name under which proposals refer to the dead letter. A message's ID can be its key,
@@ -103,14 +67,13 @@ func (c *Console) requireRedriveApproval(f *actionConfirmationForm, row *planned
 	next := approvalProposal{Action: triage.ActionRedrive, By: triage.Actor{Name: user.Name}}
 	next.Title, next.MessageID = redriveTitle, l.proposalMessageID()
 	row.seen = l.seen
-	row.seen.proposals = slices.Concat(l.seen.proposals, l.possibleProposals)
-	f.warnOfProposals(row.seen, next)
+	f.warnOfProposals(l.seen, next)
 	// An outage that leaves a send in doubt can also lose the entry that would have reopened its proposal.
 	for _, p := range l.seen.proposals.filter(l.isSubjectOf).filter(approvalProposal.isApproved) {
 		f.addWarning(p.Summary())
 	}
 	approvable := l.approvableBy(user.Name)
-	switch disputed := row.seen.proposals.blocks(next); {
+	switch disputed := l.seen.proposals.blocks(next); {
 	case !l.CanPayAgain && !disputed:
 	case len(approvable) > 0 && !disputed && user.can(Decide):
 		p := approvable[0]
@@ -144,19 +107,13 @@ func (c *Console) newRedriveApprovals(
 }
 
 // approve returns an error if the dead letter must not be sent, because its record or its proposals have changed.
-func (r redriveApprovals) approve(ctx context.Context, l redrive.DeadLetter) error {
+func (r redriveApprovals) approve(ctx context.Context, l redrive.DeadLetter) (err error) {
 	c, i := r.console, indexOfMessage(r.rows, l)
 	row := r.rows[i]
 	if err := c.checkRecordUnchanged(ctx, l.Record); err != nil {
 		return err
 	}
-	possible, err := c.loadPossibleProposals(ctx, row)
-	switch {
-	case err != nil:
-		return err
-	case possible.objections().version() != row.possibleProposals.objections().version():
-		return errProposalsChanged
-	case c.cfg.RequireApproval && row.CanPayAgain && len(row.approvableBy(r.by.Name)) == 0:
+	if c.cfg.RequireApproval && row.CanPayAgain && len(row.approvableBy(r.by.Name)) == 0 {
 		return errProposalsChanged // Its proposal has expired since the request began.
 	}
 	if approved := row.approvedByRedrive(); len(approved) > 0 {
