@@ -60,6 +60,8 @@ type passCoordinator struct {
 	checkpoint *sharedCheckpoint
 	isRunOnce  bool      // true for RunOnce, false for Run
 	deadline   time.Time // when RunOnce stops starting new work; zero if there is no deadline
+	// releaseSearches is set only by RunOnce: see [passCoordinator.setAsideSearches].
+	releaseSearches []func()
 
 	inFlight sync.WaitGroup // tracks record processing, which may outlive the pass that started it
 }
@@ -75,6 +77,22 @@ func (pc *passCoordinator) startDelayQueueWorkers(ctx, workCtx context.Context) 
 		close(draining)
 		pc.inFlight.Wait()
 	}
+}
+
+// setAsideSearches puts off the searches that fell due since the last call of RunOnce, until this call has polled the
+// lists. Otherwise they would look overdue and be skipped, or use up the time that new outcomes and retries need.
+func (pc *passCoordinator) setAsideSearches() {
+	for _, r := range pc.operationReconcilers {
+		pc.releaseSearches = append(pc.releaseSearches, r.queue.setAsideSearches(time.Now()))
+	}
+}
+
+// runFirstPoll runs the first list pass of RunOnce, and leaves the remaining time to the searches that were set aside.
+func (pc *passCoordinator) runFirstPoll(ctx, workCtx context.Context, lists *attentionListPass) (time.Duration, error) {
+	for _, release := range pc.releaseSearches {
+		defer release()
+	}
+	return lists.run(ctx, workCtx)
 }
 
 // run repeatedly tries to acquire the lease and act as leader until ctx is done.
@@ -127,7 +145,7 @@ func (pc *passCoordinator) runOnce(ctx, workCtx context.Context) error {
 			return errors.Join(err, pc.runAsLeader(ctx, workCtx))
 		}
 	}
-	_, err := pc.newListPass(pc.checkpoint.state.Lists).run(ctx, workCtx)
+	_, err := pc.runFirstPoll(ctx, workCtx, pc.newListPass(pc.checkpoint.state.Lists))
 	return err
 }
 
@@ -220,7 +238,7 @@ func (t *leaderTerm) listAndScanOnce(ctx, leaderCtx, workCtx context.Context) er
 		defer close(scanDone)
 		scanErr = t.scan.run(leaderCtx)
 	}()
-	pause, listErr := t.lists.run(ctx, workCtx)
+	pause, listErr := t.runFirstPoll(ctx, workCtx, t.lists)
 	t.pollLists(ctx, workCtx, pause, scanDone)
 	return errors.Join(listErr, scanErr)
 }

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"container/heap"
+	"slices"
 	"sync"
 	"time"
 
@@ -43,6 +44,8 @@ type recheckPlan struct {
 	// firstSend is true if the scan just flagged the record's outbox messages as unsent and the reconciler has not yet
 	// tried to send them.
 	firstSend bool
+	// resendAt is the end of the record's wait for a lagging search, if any. An earlier search cannot allow a retry.
+	resendAt time.Time
 }
 
 func newDelayQueue() *delayQueue {
@@ -63,6 +66,26 @@ func (q *delayQueue) addIfAbsent(key dedupe.Key, now time.Time) {
 func (q *delayQueue) reschedule(key dedupe.Key, plan recheckPlan) {
 	if _, ok := q.markRunning(key); ok {
 		q.markDone(key, plan)
+	}
+}
+
+// setAsideSearches keeps the due searches that cannot allow a retry from being processed until release is called. They
+// then count as having just become due.
+func (q *delayQueue) setAsideSearches(now time.Time) (release func()) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	plans := map[dedupe.Key]recheckPlan{}
+	for _, e := range slices.Clone(q.waiting) {
+		if !e.plan.at.After(now) && now.Before(e.plan.resendAt) {
+			heap.Remove(&q.waiting, e.heapIndex)
+			e.heapIndex, plans[e.key] = indexRunning, e.plan
+		}
+	}
+	return func() {
+		for key, plan := range plans {
+			plan.at = time.Now()
+			q.markDone(key, plan)
+		}
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -14,6 +15,7 @@ import (
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
 	"github.com/claimonce/claimonce/internal/rules"
+	"github.com/claimonce/claimonce/internal/std/backoff"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
 	"github.com/claimonce/claimonce/store"
 	"github.com/claimonce/claimonce/store/memstore"
@@ -76,6 +78,14 @@ func (s *laggingService) do(n int) dedupe.Reply[string] {
 	return reply
 }
 
+// loseResponses makes each payment in a process of its own, so that their failures are no burst.
+func (s *laggingService) loseResponses(payments int) {
+	for n := range payments {
+		s.connect(dedupe.Config{})
+		s.do(n)
+	}
+}
+
 // successID is the key of a payment that succeeds, and that the search always shows.
 const successID = "success"
 
@@ -101,6 +111,21 @@ func (s *laggingService) startReconciler() *reconcile.Reconciler {
 	go func() { done <- r.Run(s.t.Context()) }()
 	s.t.Cleanup(func() { basetest.Must(s.t, <-done) })
 	return r
+}
+
+// scheduleReconciler calls RunOnce on one reconciler every five minutes, as a warm Lambda function does.
+func (s *laggingService) scheduleReconciler(timeout time.Duration) {
+	r, err := reconcile.New(s.client, "pay", s.recovery, reconcile.Config{ScanInterval: reconcile.NeverScan})
+	basetest.Must(s.t, err)
+	var running sync.WaitGroup
+	running.Go(func() {
+		for next := time.Now(); backoff.Sleep(s.t.Context(), time.Until(next)); next = next.Add(5 * time.Minute) {
+			ctx, cancel := context.WithTimeout(s.t.Context(), timeout)
+			_ = r.RunOnce(ctx) // The test's end cancels it.
+			cancel()
+		}
+	})
+	s.t.Cleanup(running.Wait)
 }
 
 func TestPaymentThatIsNotFoundIsResentAfterAnHourWithoutPaging(t *testing.T) {
@@ -238,15 +263,42 @@ func TestDeployCanShortenAWait(t *testing.T) {
 	})
 }
 
+func TestScheduledReconcilerRunsTheSearchesThatFellDueBetweenItsRuns(t *testing.T) {
+	t.Parallel()
+	withLaggingService(t, func(s *laggingService) {
+		const payments = 50
+		s.loseResponses(payments)
+		s.scheduleReconciler(30 * time.Second)
+		time.Sleep(6 * time.Minute)
+		s.shows.Store(true) // The next search has been due for almost five minutes when the next run begins.
+		time.Sleep(5 * time.Minute)
+		for n := range payments {
+			basetest.WantEqual(t, "the step's id", s.record(n).Steps[0].ProviderID, "found")
+		}
+	})
+}
+
+func TestRepeatedSearchesDoNotDelayAScheduledFirstLookup(t *testing.T) {
+	t.Parallel()
+	withLaggingService(t, func(s *laggingService) {
+		const payments = 200
+		s.loseResponses(payments)
+		s.scheduleReconciler(30 * time.Second)
+		time.Sleep(6 * time.Minute)
+		s.searchTime = 8 * time.Second // A run now has time for about ten searches.
+		time.Sleep(10 * time.Minute)
+		s.do(payments)
+		time.Sleep(10 * time.Minute)
+		basetest.WantEqual(t, "looked up", rules.IsHeld(new(s.record(payments))), true)
+	})
+}
+
 func TestRepeatedSearchesDoNotDelayAFirstLookup(t *testing.T) {
 	t.Parallel()
 	withLaggingService(t, func(s *laggingService) {
 		const payments = 200 // One round of searches takes 17 minutes.
 		s.searchTime = 20 * time.Second
-		for n := range payments {
-			s.connect(dedupe.Config{}) // Each process has one failure, so there is no burst.
-			s.do(n)
-		}
+		s.loseResponses(payments)
 		s.startReconciler()
 		time.Sleep(25 * time.Minute)
 		s.do(payments)
