@@ -34,15 +34,7 @@ func (c *Console) loadRelated(ctx context.Context, key store.Key) (proposalList,
 	}
 	key.Operation = ""
 	_, proposals, err := c.loadProposals(ctx, subjectOfKey(key))
-	var objections proposalList
-	for _, p := range proposals {
-		if p.isApproved() {
-			objections = objections.notOverruledBy(p)
-		} else if p.isObjection() {
-			objections = append(objections, p)
-		}
-	}
-	return objections, err
+	return proposals.filter(approvalProposal.isObjection), err
 }
 
 func (c *Console) loadRelatedToNameless(ctx context.Context, key store.Key) (all proposalList, _ error) {

@@ -146,12 +146,13 @@ func TestABatchWithAndWithoutAnOperationNameCanBeRepeatedAfterAFailedSend(t *tes
 	}
 }
 
-func TestAnApprovedRedriveWithoutAnOperationNameClearsItsEarlierRejection(t *testing.T) {
+// The audit trail does not show whether such a dead letter was sent, so an approval cannot settle the question.
+func TestARejectedRedriveWithoutAnOperationNameIsShownDespiteALaterApproval(t *testing.T) {
 	withConsole(t, func(_ *testing.T, w *testEnv) {
-		proposeNamelessRedrive(w).Submit("Reject", "reason=wait for the deploy")
-		previewHeldAs(w, "bob").Submit("Propose", "reason=deployed")
+		proposeNamelessRedrive(w).Submit("Reject", "reason="+paidReason)
+		previewHeldAs(w, "bob").Submit("Propose", "reason=again")
 		previewHeldAs(w, "cy").Submit("Approve and redrive", "reason=ok").WantHTML("<h1>Done")
-		openAs(w, "bob").Click(runAgain).WantAbsent("bob proposed")
+		openAs(w, "bob").Click(runAgain).WantHTML(paidReason)
 	}, requireApproval)
 }
 
