@@ -60,8 +60,6 @@ type passCoordinator struct {
 	checkpoint *sharedCheckpoint
 	isRunOnce  bool      // true for RunOnce, false for Run
 	deadline   time.Time // when RunOnce stops starting new work; zero if there is no deadline
-	// releaseSearches is set only by RunOnce: see [passCoordinator.setAsideSearches].
-	releaseSearches []func()
 
 	inFlight sync.WaitGroup // tracks record processing, which may outlive the pass that started it
 }
@@ -83,16 +81,17 @@ func (pc *passCoordinator) startDelayQueueWorkers(ctx, workCtx context.Context) 
 // lists. Otherwise they would look overdue and be skipped, or use up the time that new outcomes and retries need.
 func (pc *passCoordinator) setAsideSearches() {
 	for _, r := range pc.operationReconcilers {
-		pc.releaseSearches = append(pc.releaseSearches, r.queue.setAsideSearches(time.Now()))
+		r.queue.setAsideSearches(time.Now())
 	}
 }
 
 // runFirstPoll runs the first list pass of RunOnce, and leaves the remaining time to the searches that were set aside.
 func (pc *passCoordinator) runFirstPoll(ctx, workCtx context.Context, lists *attentionListPass) (time.Duration, error) {
-	for _, release := range pc.releaseSearches {
-		defer release()
+	pause, err := lists.run(ctx, workCtx)
+	for _, r := range pc.operationReconcilers {
+		r.queue.releaseSearches(time.Now())
 	}
-	return lists.run(ctx, workCtx)
+	return pause, err
 }
 
 // run repeatedly tries to acquire the lease and act as leader until ctx is done.

@@ -2,7 +2,6 @@ package reconcile
 
 import (
 	"container/heap"
-	"slices"
 	"sync"
 	"time"
 
@@ -22,12 +21,15 @@ type delayQueue struct {
 	entries map[dedupe.Key]*delayQueueEntry
 	waiting dueTimeHeap
 	wake    chan struct{} // signaled when a new entry becomes the earliest one due
+
+	setAsideCalls int // more than one if calls of RunOnce overlap
 }
 
 type delayQueueEntry struct {
-	key       dedupe.Key
-	plan      recheckPlan
-	heapIndex int // the index in waiting, or indexRunning
+	key        dedupe.Key
+	plan       recheckPlan
+	heapIndex  int // the index in waiting, or indexRunning
+	isSetAside bool
 }
 
 // indexRunning is the heapIndex of an entry that is being processed.
@@ -69,24 +71,34 @@ func (q *delayQueue) reschedule(key dedupe.Key, plan recheckPlan) {
 	}
 }
 
-// setAsideSearches keeps the due searches that cannot allow a retry from being processed until release is called. They
-// then count as having just become due.
-func (q *delayQueue) setAsideSearches(now time.Time) (release func()) {
+// setAsideSearches postpones the due searches that cannot allow a retry, until each call has been matched by one of
+// releaseSearches. They stay in the heap, so that a poll still notices if their plans are obsolete.
+func (q *delayQueue) setAsideSearches(now time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	plans := map[dedupe.Key]recheckPlan{}
-	for _, e := range slices.Clone(q.waiting) {
+	q.setAsideCalls++
+	for _, e := range q.waiting {
 		if !e.plan.at.After(now) && now.Before(e.plan.resendAt) {
-			heap.Remove(&q.waiting, e.heapIndex)
-			e.heapIndex, plans[e.key] = indexRunning, e.plan
+			e.plan.at, e.isSetAside = e.plan.resendAt, true
 		}
 	}
-	return func() {
-		for key, plan := range plans {
-			plan.at = time.Now()
-			q.markDone(key, plan)
+	heap.Init(&q.waiting)
+}
+
+// releaseSearches makes the searches that were set aside due at now.
+func (q *delayQueue) releaseSearches(now time.Time) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.setAsideCalls--; q.setAsideCalls > 0 {
+		return
+	}
+	for _, e := range q.waiting {
+		if e.isSetAside {
+			e.plan.at, e.isSetAside = now, false
 		}
 	}
+	heap.Init(&q.waiting)
+	q.signalWake()
 }
 
 // peek returns the key of the earliest record, whether it is due, and its due time, which is zero if no record is
@@ -151,9 +163,12 @@ func (q *delayQueue) add(key dedupe.Key, plan recheckPlan) {
 	e := &delayQueueEntry{key: key, plan: plan}
 	q.entries[key] = e
 	heap.Push(&q.waiting, e)
-	if e.heapIndex != 0 {
-		return // An earlier entry will wake the reconciler.
+	if e.heapIndex == 0 { // Otherwise an earlier entry will wake the reconciler.
+		q.signalWake()
 	}
+}
+
+func (q *delayQueue) signalWake() {
 	select {
 	case q.wake <- struct{}{}:
 	default:

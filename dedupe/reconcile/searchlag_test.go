@@ -14,6 +14,7 @@ import (
 
 	"github.com/claimonce/claimonce/dedupe"
 	"github.com/claimonce/claimonce/dedupe/reconcile"
+	"github.com/claimonce/claimonce/internal/engine"
 	"github.com/claimonce/claimonce/internal/rules"
 	"github.com/claimonce/claimonce/internal/std/backoff"
 	"github.com/claimonce/claimonce/internal/testkit/basetest"
@@ -290,6 +291,29 @@ func TestRepeatedSearchesDoNotDelayAScheduledFirstLookup(t *testing.T) {
 		s.do(payments)
 		time.Sleep(10 * time.Minute)
 		basetest.WantEqual(t, "looked up", rules.IsHeld(new(s.record(payments))), true)
+	})
+}
+
+func TestRepeatedSearchesDoNotDelayTheScheduledLookupOfAnOperatorsRetry(t *testing.T) {
+	t.Parallel()
+	withLaggingService(t, func(s *laggingService) {
+		const payments, retries = 200, 4
+		s.loseResponses(payments)
+		s.scheduleReconciler(30 * time.Second)
+		time.Sleep(6 * time.Minute)
+		s.searchTime = 8 * time.Second
+		s.down.Store(true)
+		for n := range retries {
+			s.connect(dedupe.Config{})
+			_, err := engine.FromClient(s.client).ApplyEvent(s.t.Context(), s.record(n),
+				rules.Resolve{To: store.StateRetryable, Operator: "ann", Reason: "unpaid", NewOwner: "operator"})
+			basetest.Must(t, err)
+			s.do(n)
+		}
+		time.Sleep(5 * time.Minute)
+		for n := range retries {
+			basetest.WantEqual(t, "looked up", rules.IsHeld(new(s.record(n))), true)
+		}
 	})
 }
 
