@@ -77,19 +77,19 @@ func (pc *passCoordinator) startDelayQueueWorkers(ctx, workCtx context.Context) 
 	}
 }
 
-// setAsideSearches puts off the searches that fell due since the last call of RunOnce, until this call has polled the
+// deferSearches delays the searches that fell due since the last call of RunOnce, until this call has polled the
 // lists. Otherwise they would look overdue and be skipped, or use up the time that new outcomes and retries need.
-func (pc *passCoordinator) setAsideSearches() {
+func (pc *passCoordinator) deferSearches() {
 	for _, r := range pc.operationReconcilers {
-		r.queue.setAsideSearches(time.Now())
+		r.queue.deferSearches(time.Now())
 	}
 }
 
-// runFirstPoll runs the first list pass of RunOnce, and leaves the remaining time to the searches that were set aside.
+// runFirstPoll runs the first list pass of RunOnce, and leaves the remaining time to the deferred searches.
 func (pc *passCoordinator) runFirstPoll(ctx, workCtx context.Context, lists *attentionListPass) (time.Duration, error) {
 	pause, err := lists.run(ctx, workCtx)
 	for _, r := range pc.operationReconcilers {
-		r.queue.releaseSearches(time.Now())
+		r.queue.resumeSearches(time.Now())
 	}
 	return pause, err
 }

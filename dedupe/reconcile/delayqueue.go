@@ -22,14 +22,14 @@ type delayQueue struct {
 	waiting dueTimeHeap
 	wake    chan struct{} // signaled when a new entry becomes the earliest one due
 
-	setAsideCalls int // more than one if calls of RunOnce overlap
+	deferrals int // calls of deferSearches that await their resumeSearches; several if calls of RunOnce overlap
 }
 
 type delayQueueEntry struct {
 	key        dedupe.Key
 	plan       recheckPlan
 	heapIndex  int // the index in waiting, or indexRunning
-	isSetAside bool
+	isDeferred bool
 }
 
 // indexRunning is the heapIndex of an entry that is being processed.
@@ -71,30 +71,30 @@ func (q *delayQueue) reschedule(key dedupe.Key, plan recheckPlan) {
 	}
 }
 
-// setAsideSearches postpones the due searches that cannot allow a retry, until each call has been matched by one of
-// releaseSearches. They stay in the heap, so that a poll still notices if their plans are obsolete.
-func (q *delayQueue) setAsideSearches(now time.Time) {
+// deferSearches delays the due searches that cannot allow a retry. Each call needs a matching call of resumeSearches.
+// The searches stay in the heap, so that a poll still notices if their plans are obsolete.
+func (q *delayQueue) deferSearches(now time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.setAsideCalls++
+	q.deferrals++
 	for _, e := range q.waiting {
 		if !e.plan.at.After(now) && now.Before(e.plan.resendAt) {
-			e.plan.at, e.isSetAside = e.plan.resendAt, true
+			e.plan.at, e.isDeferred = e.plan.resendAt, true
 		}
 	}
 	heap.Init(&q.waiting)
 }
 
-// releaseSearches makes the searches that were set aside due at now.
-func (q *delayQueue) releaseSearches(now time.Time) {
+// resumeSearches makes the deferred searches due at now, unless another caller still defers them.
+func (q *delayQueue) resumeSearches(now time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.setAsideCalls--; q.setAsideCalls > 0 {
+	if q.deferrals--; q.deferrals > 0 {
 		return
 	}
 	for _, e := range q.waiting {
-		if e.isSetAside {
-			e.plan.at, e.isSetAside = now, false
+		if e.isDeferred {
+			e.plan.at, e.isDeferred = now, false
 		}
 	}
 	heap.Init(&q.waiting)

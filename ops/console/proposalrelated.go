@@ -34,6 +34,7 @@ func (c *Console) loadRelated(ctx context.Context, key store.Key) (proposalList,
 	}
 	key.Operation = ""
 	_, proposals, err := c.loadProposals(ctx, subjectOfKey(key))
+	// A later approval doesn't clear an objection, because the trail cannot show that a nameless dead letter was sent.
 	return proposals.filter(approvalProposal.isObjection), err
 }
 
@@ -44,7 +45,7 @@ func (c *Console) loadRelatedToNameless(ctx context.Context, key store.Key) (all
 	}
 	for _, key.Operation = range slices.Compact(slices.Sorted(slices.Values(operations))) {
 		_, proposals, err := c.loadProposals(ctx, subjectOfKey(key))
-		if err == nil && len(proposals) > 0 {
+		if err == nil && len(proposals) > 0 { // Another operation's unreadable record must not block the redrive.
 			var rec store.Record
 			rec, err = c.loadRecord(ctx, key.StoreID())
 			proposals = proposals.current(rec)
